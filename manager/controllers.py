@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 
 from manager.agents import agent_http
-from manager.apps.rollouts.controller import Rollouts
+from manager.apps.rollout.controller import Rollouts
 from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.returning_managers import ReturningManagers
@@ -136,7 +136,7 @@ def _has_running_canary(view: View) -> bool:
 
 
 def _canaries(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.apps.canary.controller import Canaries, CanaryTools
+    from manager.apps.rollout.canary.controller import Canaries, CanaryTools
     from manager.ingress.side_probes import await_canary_routes, probe_sides
 
     tools = CanaryTools(
@@ -276,7 +276,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Canary,),
         retry=Backoff(first=0.2, cap=2.0),
         needed_if=_has_running_canary,
-        imports=("manager.apps.canary.controller", "manager.ingress.side_probes"),
+        imports=("manager.apps.rollout.canary.controller", "manager.ingress.side_probes"),
     ),
     Controller(
         "certificates",

@@ -8,12 +8,12 @@ from aiohttp import web
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import lasting_stream
-from manager.apps.deployer import Deployer, UnconfirmedRisks, patience_of
-from manager.apps.lifecycle.runs import Runs
-from manager.apps.lifecycle.scale import scale_target
-from manager.apps.lifecycle.start import Start
-from manager.apps.lifecycle.stop import Stop
-from manager.apps.node_versions import require_new_managers
+from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_of
+from manager.apps.commands.runs import Runs
+from manager.apps.commands.start import Start
+from manager.apps.commands.stop import Stop
+from manager.apps.intents.scale import scale_target
+from manager.apps.plan.node_versions import require_new_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes

@@ -1,4 +1,4 @@
-"""Lists an app's variables and secrets: HTTP handlers over `manager.apps.settings`."""
+"""Lists an app's variables and secrets: HTTP handlers over `manager.apps`."""
 
 import asyncio
 
@@ -46,8 +46,8 @@ class SettingsHandlers:
         operations, app = await self._backend.read(call), call.parts["app"]
         if operations.memory.keyed(AppSettings, app) is None:
             return SettingsList()
-        await import_in_thread("manager.apps.settings.requests")
-        from manager.apps.settings.requests import SettingsRequests
+        await import_in_thread("manager.apps.commands.settings_requests")
+        from manager.apps.commands.settings_requests import SettingsRequests
 
         listing = await SettingsRequests(operations, self._backend.clock, app).listing()
         return await asyncio.to_thread(listing.all, with_values=with_values)

@@ -10,12 +10,12 @@ from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.api.replicated_volumes import remove_replicated
-from manager.apps.removal import AppRemover
-from manager.apps.rollout_status import rollout_status
-from manager.apps.status import app_status
-from manager.apps.stored_compose_files import KeptFiles
-from manager.apps.versions import history, missing_app
-from manager.apps.volume_removal import VolumeNodes
+from manager.apps.commands.removal import AppRemover
+from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.versions import history, missing_app
+from manager.apps.status.app import app_status
+from manager.apps.status.rollout import rollout_status
+from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.control.lookup import find_node
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
@@ -41,10 +41,10 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.validate.ingress import check_ingress
 
 if TYPE_CHECKING:
-    from manager.apps.deployer import Deployer
-    from manager.apps.rollouts.following import Follower
-    from manager.apps.rollouts.progress import Send
-    from manager.apps.target import Target
+    from manager.apps.commands.deployer import Deployer
+    from manager.apps.intents.target import Target
+    from manager.apps.rollout.following import Follower
+    from manager.apps.rollout.progress import Send
 
 
 class AppHandlers:
@@ -56,8 +56,8 @@ class AppHandlers:
 
     async def _deployer(self) -> "Deployer":
         """Import the deployer on first use; its code takes a megabyte of memory."""
-        await import_in_thread("manager.apps.deployer")
-        from manager.apps.deployer import Deployer
+        await import_in_thread("manager.apps.commands.deployer")
+        from manager.apps.commands.deployer import Deployer
 
         backend = self._backend
         return Deployer(
@@ -183,7 +183,7 @@ async def _begin(
     call: Call, deployer: "Deployer", target: "Target", timeout: int
 ) -> "Follower | web.StreamResponse":
     """Start the rollout, or respond with the risky changes that need confirmation."""
-    from manager.apps.deployer import UnconfirmedRisks
+    from manager.apps.commands.deployer import UnconfirmedRisks
 
     try:
         return await deployer.begin(target, timeout)

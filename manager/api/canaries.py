@@ -1,4 +1,4 @@
-"""Listing, promoting and aborting canaries: HTTP handlers over `manager.apps.canary`."""
+"""Listing, promoting and aborting canaries: HTTP handlers over `manager.apps`."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -9,15 +9,15 @@ from aiohttp import web
 from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
-from manager.apps.canary.decisions import CanaryDecider
-from manager.apps.canary.status import (
+from manager.apps.commands.canary_decisions import CanaryDecider
+from manager.apps.rollout.following import Follower
+from manager.apps.status.canaries import (
     canaries_of,
     canary_status,
     may_preview,
     watched_of,
     with_traffic,
 )
-from manager.apps.rollouts.following import Follower
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles

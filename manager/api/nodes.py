@@ -11,7 +11,7 @@ from manager.api.json_cache import JSONCache
 from manager.api.services import version_of
 from manager.api.wire.envelope import Json
 from manager.api.wire.nodes import node_json
-from manager.apps.drain_risks import drain_risks
+from manager.apps.specs.drain_risks import drain_risks
 from manager.control.cluster import TLSInfo, node_tls
 from manager.control.list_filters import NODE_FILTERS, list_nodes
 from manager.control.lookup import find_node

@@ -10,9 +10,9 @@ from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
-from manager.apps.service_risks import service_risks
-from manager.apps.version_recorder import VersionRecorder
-from manager.apps.volume_options import changed_volumes
+from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.specs.service_risks import service_risks
+from manager.apps.volumes.volume_options import changed_volumes
 from manager.control.autoscaled_services import shown_replicas
 from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
 from manager.control.lookup import find_service

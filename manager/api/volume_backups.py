@@ -9,7 +9,7 @@ from aiohttp import web
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
-from manager.apps.node_versions import require_new_nodes
+from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup.schedule import check_destination
 from manager.backup.volumes import restore_plan, restore_requests, restore_rights, selection
 from manager.backup.volumes.catalog import app_backups

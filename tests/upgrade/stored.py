@@ -46,7 +46,7 @@ SINCE_SECOND = (
     "agent.disk.state_files:_PendingRecord",
     "manager.monitoring.alerts.delivery:ChannelSpec",
     "manager.monitoring.alerts.local_copy:LastKnown",
-    "manager.apps.stored_compose_files:WrittenProject",
+    "manager.apps.records.stored_compose_files:WrittenProject",
     "manager.audit.stored_log:Entry",
     "manager.backup.files:Credentials",
     "manager.backup.snapshot:Header",
@@ -65,8 +65,8 @@ SINCE_THIRD = (
     "agent.volumes.records:OutdatedVolume",
     "agent.volumes.seeding.record_file:Seed",
     "agent.volumes.seeding.record_file:Summary",
-    "manager.apps.settings.source_history:_Record",
-    "manager.apps.settings.stored:Settings",
+    "manager.apps.records.source_history:_Record",
+    "manager.apps.records.settings:Settings",
     "shoal.cli.client.saved_clusters:SavedClusters",
     "shoal.cli.migrate.progress:Progress",
     "shoal.common.host.mesh_file:MeshMembership",
@@ -79,6 +79,9 @@ FORMER_MODULES = {
     "agent.disk.state_files": "agent.state_files",
     "agent.logs.forwarding.forwarder": "agent.forwarding.forwarder",
     "agent.volumes.local_driver": "agent.volumes",
+    "manager.apps.records.settings": "manager.apps.settings.stored",
+    "manager.apps.records.source_history": "manager.apps.settings.source_history",
+    "manager.apps.records.stored_compose_files": "manager.apps.stored_compose_files",
     "manager.apps.stored_compose_files": "manager.apps.kept_files",
     "manager.monitoring.alerts.delivery": "manager.alerts.delivery",
     "manager.monitoring.alerts.local_copy": "manager.alerts.local_copy",
@@ -86,7 +89,7 @@ FORMER_MODULES = {
     "shoal.common.host.release_files": "shoal.common.release_files",
     "shoal.common.host.restore_request": "shoal.common.restore_request",
 }
-"""Where version 0.2.0 has these modules."""
+"""Where the release before has each of these modules."""
 
 FORMER_NAMES = {
     "agent.cluster.journal:Entry": "agent.journal:Entry",

@@ -1,4 +1,4 @@
-"""Services and apps as Compose files: HTTP handlers over `manager.apps.editing`.
+"""Services and apps as Compose files: HTTP handlers over `manager.apps`.
 
 Files are parsed and generated in threads, because a large app takes seconds.
 """
@@ -15,19 +15,19 @@ from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import VerdictHandlers, timeout_of
-from manager.apps.deployer import Deployer
-from manager.apps.editing.editor import Edit, Editor, EditorSettings, base_of
-from manager.apps.editing.masked_specs import has_driver_options, masked_spec
-from manager.apps.editing.preview import difference, ingress_notices, preview
-from manager.apps.editing.service_versions import kept_spec, spec_versions
-from manager.apps.editing.value_masks import ValueMasks
-from manager.apps.image_pinning import ImagePinner
-from manager.apps.service_specs import named
-from manager.apps.settings.editor_settings import editor_settings, value_masks
-from manager.apps.settings.overlay import restored_spec, with_settings
-from manager.apps.stored_compose_files import KeptFiles
-from manager.apps.target import Target
-from manager.apps.versions import missing_app, stored_versions
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.editor import Edit, Editor, EditorSettings, base_of
+from manager.apps.commands.editor_settings import editor_settings, value_masks
+from manager.apps.files.masked_specs import has_driver_options, masked_spec
+from manager.apps.files.value_masks import ValueMasks
+from manager.apps.intents.target import Target
+from manager.apps.plan.preview import difference, ingress_notices, preview
+from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.versions import missing_app, stored_versions
+from manager.apps.render.image_pinning import ImagePinner
+from manager.apps.render.overlay import restored_spec, with_settings
+from manager.apps.specs.service_specs import named
+from manager.apps.status.service_versions import kept_spec, spec_versions
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
 from manager.store.tables import Tables, tables_of

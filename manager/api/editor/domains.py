@@ -1,4 +1,4 @@
-"""The domains of apps and of the dashboard: HTTP handlers over `manager.apps.domains`."""
+"""The domains of apps and of the dashboard: HTTP handlers over `manager.apps`."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
-from manager.apps.domains import listing
-from manager.apps.node_versions import require_new_managers, require_new_nodes
-from manager.apps.versions import missing_app
+from manager.apps.plan.node_versions import require_new_managers, require_new_nodes
+from manager.apps.records.versions import missing_app
+from manager.apps.status import domains as listing
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

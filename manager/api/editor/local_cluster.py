@@ -2,8 +2,8 @@
 
 from manager.api.backend import Backend
 from manager.api.probes import probe_service
-from manager.apps.deployer import Deployer
-from manager.apps.status import app_status
+from manager.apps.commands.deployer import Deployer
+from manager.apps.status.app import app_status
 from manager.control.lookup import find_service
 from manager.ingress.status import ingress_status
 from shoal.common.engine_http.callers import caller_is_limited

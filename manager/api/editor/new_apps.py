@@ -1,4 +1,4 @@
-"""New apps without a project folder: HTTP handlers over `manager.apps.editing.new_app`."""
+"""New apps without a project folder: HTTP handlers over `manager.apps.commands.new_app`."""
 
 import asyncio
 from functools import partial
@@ -10,13 +10,13 @@ from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import lasting_stream
 from manager.api.editor.verdicts import VerdictHandlers, check_email
-from manager.apps.deployer import Deployer
-from manager.apps.editing.new_app import deploy_request
-from manager.apps.editing.pasted_project import PastedProject, read_pasted
-from manager.apps.editing.preview import ingress_notices
-from manager.apps.settings.stored import read_settings
-from manager.apps.stored_compose_files import KeptFiles
-from manager.apps.target import Target
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.new_app import deploy_request
+from manager.apps.files.pasted_project import PastedProject, read_pasted
+from manager.apps.intents.target import Target
+from manager.apps.plan.preview import ingress_notices
+from manager.apps.records.settings import read_settings
+from manager.apps.records.stored_compose_files import KeptFiles
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes

@@ -1,13 +1,13 @@
-"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.editing.single_changes`."""
+"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.commands.single_changes`."""
 
 from functools import partial
 
 from aiohttp import web
 
 from manager.api.backend import Backend
-from manager.apps.editing.single_changes import Decide, SingleChanges
-from manager.apps.service_risks import service_risks
-from manager.apps.version_recorder import VersionRecorder
+from manager.apps.commands.single_changes import Decide, SingleChanges
+from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.specs.service_risks import service_risks
 from manager.control.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles

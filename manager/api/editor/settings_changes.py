@@ -1,4 +1,4 @@
-"""Changes of an app's variables and secrets: HTTP handlers over `manager.apps.settings`."""
+"""Changes of an app's variables and secrets: HTTP handlers over `manager.apps`."""
 
 from functools import partial
 
@@ -7,8 +7,8 @@ from aiohttp import web
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
-from manager.apps.node_versions import require_new_managers
-from manager.apps.settings.requests import SettingsRequests
+from manager.apps.commands.settings_requests import SettingsRequests
+from manager.apps.plan.node_versions import require_new_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes

@@ -10,11 +10,11 @@ from aiohttp import web
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import VerdictHandlers, check_email
-from manager.apps.deployer import Deployer, UnconfirmedRisks
-from manager.apps.editing.domain_edit import domain_change
-from manager.apps.rollouts.progress import Send
-from manager.apps.settings_rollout import SettingsRollout
-from manager.apps.target import StoreChange
+from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.domain_edit import domain_change
+from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.intents.target import StoreChange
+from manager.apps.rollout.progress import Send
 from shoal.common.engine_http.call import Call
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent

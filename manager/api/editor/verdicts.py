@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.local_cluster import LocalCluster
-from manager.apps.deployer import MAX_TIMEOUT, Deployer
-from manager.apps.readiness import readiness_of, update_state
-from manager.apps.rollouts.progress import Send
-from manager.apps.service_watch import ServiceWatch
-from manager.apps.status import service_status
+from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
+from manager.apps.rollout.progress import Send
+from manager.apps.specs.readiness import readiness_of, update_state
+from manager.apps.specs.service_watch import ServiceWatch
+from manager.apps.status.app import service_status
 from manager.control.lookup import find_service
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event

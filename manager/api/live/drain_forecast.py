@@ -6,8 +6,8 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.drain_risks import drain_risks
-from manager.apps.dry_run import Simulation
+from manager.apps.plan.dry_run import Simulation
+from manager.apps.specs.drain_risks import drain_risks
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.external_volumes import named_volumes
+from manager.apps.volumes.external_volumes import named_volumes
 from manager.control.lookup import visible_networks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies

@@ -1,7 +1,7 @@
 """Converts nodes, services and tasks into the rows of the live state. Pure."""
 
-from manager.apps.readiness import update_state
-from manager.apps.status import service_status
+from manager.apps.specs.readiness import update_state
+from manager.apps.status.app import service_status
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_state import Standing, exit_code_of
 from manager.orchestration.orchestrator.rolling_update import next_deadline

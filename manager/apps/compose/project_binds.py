@@ -1,7 +1,7 @@
 """Parses bind mounts with relative sources, from the project directory. Pure.
 
-`manager.apps.project_binds` turns these binds into mounts, because that depends on the app's
-existing volumes. Only a small read-only file is converted here, to a config.
+`manager.apps.volumes.project_binds` turns these binds into mounts, because that depends on
+the app's existing volumes. Only a small read-only file is converted here, to a config.
 """
 
 import posixpath

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from shlex import quote
 
-from manager.apps.readiness import PAUSED, update_state
+from manager.apps.specs.readiness import PAUSED, update_state
 from manager.monitoring.problems.causes import Cause, memory_limit
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing

@@ -8,7 +8,7 @@ import re
 
 from msgspec import Struct
 
-from manager.apps.readiness import trouble_of
+from manager.apps.specs.readiness import trouble_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
 from manager.orchestration.scheduler.volume_holds import HELD

@@ -9,7 +9,13 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.apps.readiness import IN_PROGRESS, PAUSED, Readiness, readiness_of, update_state
+from manager.apps.specs.readiness import (
+    IN_PROGRESS,
+    PAUSED,
+    Readiness,
+    readiness_of,
+    update_state,
+)
 from manager.orchestration.orchestrator.slots import by_slot, creation_order, ended_by_itself
 from manager.serving import gets_requests, is_wanted_and_running
 from manager.view import View

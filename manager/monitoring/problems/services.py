@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.apps.readiness import NO_NODE, PAUSED, update_state
+from manager.apps.specs.readiness import NO_NODE, PAUSED, update_state
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput

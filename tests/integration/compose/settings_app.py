@@ -4,11 +4,11 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
-from manager.apps.deployer import Deployer
-from manager.apps.settings.requests import SettingsRequests
-from manager.apps.settings_rollout import SettingsRollout
-from manager.apps.spec_entries import container_of, environment_of
-from manager.apps.stored_compose_files import KeptFiles
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.settings_requests import SettingsRequests
+from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.specs.spec_entries import container_of, environment_of
 from manager.control.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import Project, ProjectOptions

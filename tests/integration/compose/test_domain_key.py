@@ -8,8 +8,8 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.commands.editor import Editor
 from manager.apps.compose.conversion import convert
-from manager.apps.editing.editor import Editor
 from shoal.cli.apps.domain_flag import with_domains
 from shoal.cli.compose.project import Project
 from shoal.model.errors import InvalidArgument

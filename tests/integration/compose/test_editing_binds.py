@@ -5,7 +5,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from manager.apps.stored_compose_files import KeptFiles
+from manager.apps.records.stored_compose_files import KeptFiles
 from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument

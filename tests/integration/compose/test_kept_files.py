@@ -8,8 +8,8 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.editing.editor import Edit, Editor
-from manager.apps.stored_compose_files import KeptFiles
+from manager.apps.commands.editor import Edit, Editor
+from manager.apps.records.stored_compose_files import KeptFiles
 from shoal.cli.compose.project import Project
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.changes import Delete, Group

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.commands.editor import Editor
 from manager.apps.compose.conversion import convert
-from manager.apps.editing.editor import Editor
 from shoal.model.canary.settings import CanarySettings, Judged, canary_settings
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.test_domain_key import compose, load

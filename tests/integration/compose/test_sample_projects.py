@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from manager.apps.editing.editor import Editor
+from manager.apps.commands.editor import Editor
 from manager.control.spec_defaults import canonical_service
 from manager.store.tables import tables_of
 from tests.builders import make_service

@@ -2,12 +2,12 @@
 
 from msgspec.structs import replace
 
-from manager.apps.editing.editor import Editor
-from manager.apps.service_specs import named
-from manager.apps.settings.editor_settings import editor_settings
-from manager.apps.settings.overlay import restored_spec
-from manager.apps.stored_compose_files import KeptFiles
-from manager.apps.versions import stored_versions
+from manager.apps.commands.editor import Editor
+from manager.apps.commands.editor_settings import editor_settings
+from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.versions import stored_versions
+from manager.apps.render.overlay import restored_spec
+from manager.apps.specs.service_specs import named
 from shoal.model.apps.compose_files import app_owner
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP

@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from manager.apps.stored_compose_files import KeptFiles
-from manager.apps.versions import stored_versions
+from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.versions import stored_versions
 from manager.control.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.app_settings import VariablesChange

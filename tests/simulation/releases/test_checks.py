@@ -4,9 +4,9 @@ import asyncio
 
 import pytest
 
-from manager.apps.canary.gate import StoredCanaryGate
-from manager.apps.canary.standing import CanaryStage, CanaryStanding
-from manager.apps.rollouts.controller import Rollouts
+from manager.apps.rollout.canary.gate import StoredCanaryGate
+from manager.apps.rollout.canary.standing import CanaryStage, CanaryStanding
+from manager.apps.rollout.controller import Rollouts
 from manager.autoscaling.policy import Policy, Scaling
 from shoal.model.changes import NOTHING
 from tests.simulation.planted_faults import planted

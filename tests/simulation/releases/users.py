@@ -9,10 +9,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents import agent_http
-from manager.apps.canary.decisions import CanaryDecider
-from manager.apps.deployer import Deployer
-from manager.apps.lifecycle.stop import Stop
-from manager.apps.removal import AppRemover
+from manager.apps.commands.canary_decisions import CanaryDecider
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.removal import AppRemover
+from manager.apps.commands.stop import Stop
 from manager.control.services import ServiceUpdate
 from shoal.model.api.apps import DeployEvent, DeployRequest, RollbackRequest, Verdict
 from shoal.model.api.canaries import CanaryOptions

@@ -17,7 +17,7 @@ from manager.agents.connector import AgentConnection
 from manager.agents.node_queries import AskAgent
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
-from manager.apps.rollouts.controller import Rollouts
+from manager.apps.rollout.controller import Rollouts
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens

@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from manager.apps.deployer import Deployer, UnconfirmedRisks
-from manager.apps.removal import AppRemover
-from manager.apps.target import Target
-from manager.apps.versions import history
+from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
+from manager.apps.commands.removal import AppRemover
+from manager.apps.intents.target import Target
+from manager.apps.records.versions import history
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put

@@ -5,7 +5,7 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
-from manager.apps.deployer import Deployer
+from manager.apps.commands.deployer import Deployer
 from manager.store.codec import encode
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.apps.project_binds import (

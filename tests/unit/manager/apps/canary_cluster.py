@@ -6,9 +6,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from manager.apps.canary.controller import Canaries, CanaryTools
-from manager.apps.canary.decisions import CanaryDecider
-from manager.apps.rollouts.following import Follower
+from manager.apps.commands.canary_decisions import CanaryDecider
+from manager.apps.rollout.canary.controller import Canaries, CanaryTools
+from manager.apps.rollout.following import Follower
 from manager.gateway.listener import limit_writes
 from manager.ingress.traefik_service import CAPABLE_LABEL
 from manager.store import keys

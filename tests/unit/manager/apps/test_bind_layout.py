@@ -6,9 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from manager.apps.bind_layout import Layout, layout_of
 from manager.apps.compose.conversion import convert
 from manager.apps.compose.project_binds import path_below, project_path
+from manager.apps.volumes.bind_layout import Layout, layout_of
 from shoal.model.errors import InvalidArgument
 from tests.unit.manager.apps.bind_project import binding
 

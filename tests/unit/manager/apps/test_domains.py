@@ -5,13 +5,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.deployer import Deployer
-from manager.apps.domains import listing
-from manager.apps.editing.domain_edit import domain_change
-from manager.apps.editing.editor import Editor
-from manager.apps.settings_rollout import SettingsRollout
-from manager.apps.stored_compose_files import KeptFiles
-from manager.apps.versions import history
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.domain_edit import domain_change
+from manager.apps.commands.editor import Editor
+from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.versions import history
+from manager.apps.status import domains as listing
 from manager.store.tables import tables_of
 from shoal.common.compose.without_folder import KeptReader
 from shoal.model.api.app_settings import SettingsChange

@@ -7,8 +7,8 @@ import pytest
 
 from agent.engine.task_to_container import attachments_of
 from manager.apps.compose.conversion import convert
-from manager.apps.editing.edits import converted, edit_target
-from manager.apps.service_specs import with_network_names
+from manager.apps.files.edits import converted, edit_target
+from manager.apps.specs.service_specs import with_network_names
 from manager.dispatcher.networks import NetworkAssignments, task_networks
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.assignment import AssignedTask

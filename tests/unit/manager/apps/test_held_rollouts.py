@@ -5,10 +5,10 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.deployer import Deployer
-from manager.apps.settings_rollout import SettingsRollout
-from manager.apps.version_recorder import VersionRecorder
-from manager.apps.versions import KEPT_VERSIONS
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.records.versions import KEPT_VERSIONS
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Update

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.compose.conversion import convert
-from manager.apps.image_volumes import image_volume_notices
+from manager.apps.volumes.image_volumes import image_volume_notices
 from manager.store.codec import encode
 from manager.store.tables import tables_of
 from shoal.model.errors import Unavailable

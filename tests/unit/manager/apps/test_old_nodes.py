@@ -2,7 +2,7 @@
 
 import pytest
 
-from manager.apps.deployer import Deployer
+from manager.apps.commands.deployer import Deployer
 from manager.ingress.traefik_service import ingress_nodes
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.canaries import CanaryOptions

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.lifecycle.runs import LEASE, Runs
-from manager.apps.versions import current_number
+from manager.apps.commands.runs import LEASE, Runs
+from manager.apps.records.versions import current_number
 from manager.orchestration.orchestrator.one_off_tasks import KEPT_WITHOUT_CLIENT, decide
 from shoal.model.api.app_lifecycle import RunRequest
 from shoal.model.apps.lifecycle import OneOff

@@ -3,10 +3,10 @@
 import asyncio
 from typing import Any
 
-from manager.apps.editing.drift import drift_of
-from manager.apps.editing.edits import converted, edit_target
-from manager.apps.service_specs import with_network_names
-from manager.apps.status import app_status
+from manager.apps.files.drift import drift_of
+from manager.apps.files.edits import converted, edit_target
+from manager.apps.specs.service_specs import with_network_names
+from manager.apps.status.app import app_status
 from shoal.model.defaults import Mode, is_job, mode_of, restart_rule
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState

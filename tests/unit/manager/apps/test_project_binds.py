@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.bind_mounts import Images
+from manager.apps.volumes.bind_mounts import Images
 from shoal.model.api.apps import DeployRequest, Plan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES, PathKind, SeedState

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.apps.version_recorder import VersionRecorder
+from manager.apps.commands.version_recorder import VersionRecorder
 from manager.orchestration.orchestrator.task_reaper import KEPT_STACKS
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.versions import AppVersion

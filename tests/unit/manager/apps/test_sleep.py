@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.status import app_status
+from manager.apps.status.app import app_status
 from manager.autoscaling.sleep import CLOSED_SECONDS, Sleep
 from manager.control.waking import Waker
 from manager.ingress.routing_table import routing_table

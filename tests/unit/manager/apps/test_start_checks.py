@@ -6,7 +6,7 @@ from urllib.parse import parse_qs
 import msgspec
 
 from manager.apps.compose.conversion import convert
-from manager.apps.start_checks import StartChecks
+from manager.apps.plan.start_checks import StartChecks
 from shoal.model.api.start_check import NodeNeeds
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID

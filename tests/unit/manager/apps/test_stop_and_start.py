@@ -5,13 +5,13 @@ from datetime import timedelta
 
 import pytest
 
-from manager.apps.deployer import UnconfirmedRisks
-from manager.apps.lifecycle.scale import scale_target
-from manager.apps.lifecycle.start import Start
-from manager.apps.lifecycle.stop import Stop
-from manager.apps.node_versions import require_new_managers
-from manager.apps.status import app_status
-from manager.apps.versions import stored_versions
+from manager.apps.commands.deployer import UnconfirmedRisks
+from manager.apps.commands.start import Start
+from manager.apps.commands.stop import Stop
+from manager.apps.intents.scale import scale_target
+from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.records.versions import stored_versions
+from manager.apps.status.app import app_status
 from manager.control.services import ServiceUpdate
 from manager.monitoring.problems.service_state import standing_of
 from shoal.model.api.app_lifecycle import ScaleRequest

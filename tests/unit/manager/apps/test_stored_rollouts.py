@@ -9,8 +9,8 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from manager.apps.rollouts.controller import Rollouts
-from manager.apps.rollouts.service_group import ServiceGroup
+from manager.apps.rollout.controller import Rollouts
+from manager.apps.rollout.service_group import ServiceGroup
 from manager.control.credentials import registry_auth_of
 from manager.ingress.traefik_service import CAPABLE_LABEL, proxy_service
 from manager.store import keys

@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from manager.apps.status import app_status
-from manager.apps.versions import history
+from manager.apps.records.versions import history
+from manager.apps.status.app import app_status
 from manager.control.services import ServiceUpdate
 from manager.images.hosts import ImageHosts
 from manager.store.codec import encode

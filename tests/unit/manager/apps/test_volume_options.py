@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from manager.apps.compose.conversion import convert
-from manager.apps.volume_options import Mismatch, changed_volumes
+from manager.apps.volumes.volume_options import Mismatch, changed_volumes
 from manager.store.codec import encode
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID

@@ -2,8 +2,8 @@
 
 import pytest
 
-from manager.apps.removal import AppRemover
-from manager.apps.volume_removal import VolumeNodes
+from manager.apps.commands.removal import AppRemover
+from manager.apps.volumes.volume_removal import VolumeNodes
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.apps.records import ExternalVolumes
 from shoal.model.errors import Conflict, NotFound

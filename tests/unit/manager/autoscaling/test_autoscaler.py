@@ -7,8 +7,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.wire.services import service_json
-from manager.apps.lifecycle.scale import scale_target
-from manager.apps.scaling_status import scaling_status
+from manager.apps.intents.scale import scale_target
+from manager.apps.status.scaling import scaling_status
 from manager.autoscaling.autoscaler import Autoscaler
 from manager.control.autoscaled_services import shown_replicas
 from manager.control.services import ServiceUpdate

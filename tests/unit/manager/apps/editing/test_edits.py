@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from hypothesis import given, strategies
 
-from manager.apps.editing.editor import Editor
+from manager.apps.commands.editor import Editor
 from manager.store.tables import tables_of
 from shoal.model.api.services import Source
 from shoal.model.compose.compose_text import compose_text

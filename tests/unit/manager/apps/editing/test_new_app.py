@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from manager.apps.deployer import Deployer
-from manager.apps.editing.new_app import deploy_request
-from manager.apps.editing.pasted_project import read_pasted
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.new_app import deploy_request
+from manager.apps.files.pasted_project import read_pasted
 from shoal.model.api.new_apps import NewApp
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument

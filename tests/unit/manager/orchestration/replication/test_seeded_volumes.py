@@ -1,6 +1,6 @@
 """A replicated volume that holds project files."""
 
-from manager.apps.bind_volumes import nodes_with
+from manager.apps.volumes.bind_volumes import nodes_with
 from manager.dispatcher import seeded_volumes
 
 

@@ -1,0 +1,1 @@
+"""The entry points for `manager.api`: one module for each kind of command."""

@@ -1,0 +1,139 @@
+"""Promotes or aborts an app's canaries for a user (`shoal promote`, `shoal abort`)."""
+
+from collections.abc import Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.records.versions import missing_app
+from manager.apps.status.canaries import canaries_of, request_counts
+from manager.control.operations import Operations
+from manager.orchestration.orchestrator.canary_ends import in_phase
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.access.privileges import refuse
+from shoal.model.apps.versions import AppVersion
+from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, CanaryResult
+from shoal.model.changes import Group, Update
+from shoal.model.errors import Conflict, FailedPrecondition
+from shoal.model.rollouts import AppRollout
+from shoal.model.traffic import Traffic
+
+
+class CanaryDecider:
+    """Ends the canaries of an app's rollout. Repeating a decision changes nothing.
+
+    Args:
+        version: the app's version that the user has seen; 0 for any.
+        traffic: the last counts, by the ID of the candidate.
+    """
+
+    def __init__(
+        self,
+        operations: Operations,
+        now: datetime,
+        app: str,
+        version: int,
+        traffic: dict[str, Traffic],
+    ) -> None:
+        self._operations = operations
+        self._view = operations.memory
+        self._now = now
+        self._app = app
+        self._version = version
+        self._traffic = traffic
+
+    async def promote(self) -> int:
+        """Let the update begin. Return the version that it deploys."""
+        return await self._decide("promote")
+
+    async def abort(self) -> int:
+        """Remove the new version. Return its number."""
+        return await self._decide("abort")
+
+    async def _decide(self, verb: str) -> int:
+        admitted, _ = self._current(verb)
+        await self._check_privileges(admitted)
+
+        def decide() -> tuple[Group, int]:
+            rollout, canaries = self._current(verb)
+            if rollout.uid != admitted.uid:
+                raise Conflict(
+                    f"app {self._app} was deployed again meanwhile; look at it first"
+                )
+            ended = self._promoted(rollout, canaries) if verb == "promote" else None
+            changes = self._aborted(canaries) if ended is None else ended
+            return Group(tuple(map(Update, changes)), verb), rollout.app_version
+
+        return await self._operations.writer.write(decide)
+
+    def _current(self, verb: str) -> tuple[AppRollout, list[Canary]]:
+        view, app = self._view, self._app
+        if not view.services_of_app(app):
+            raise missing_app(view, app)
+        rollout = view.keyed(AppRollout, app)
+        found = canaries_of(view, app, rollout.uid) if rollout is not None else []
+        canaries = [canary for canary, _ in found if canary.phase is not CanaryPhase.SKIPPED]
+        if rollout is None or not canaries:
+            raise FailedPrecondition(
+                f"app {app} has no canary to {verb}; `shoal deploy --canary PERCENT` and"
+                " `shoal deploy --preview` start one"
+            )
+        if self._version not in (0, rollout.app_version):
+            raise Conflict(
+                f"the canary of app {app} is of version {rollout.app_version},"
+                f" not {self._version}"
+            )
+        return rollout, canaries
+
+    async def _check_privileges(self, rollout: AppRollout) -> None:
+        """The rollout writes as its own caller, so check all that this decision releases."""
+        if not caller_is_limited():
+            return
+        view = self._view
+        version = view.keyed(AppVersion, f"{self._app}/{rollout.app_version}")
+        for name in _changed_services(rollout):
+            present = view.service_named(name)
+            wanted = version.services.get(name) if version is not None else None
+            for spec in filter(None, (present.spec if present else None, wanted)):
+                refuse(f"service {name} has", await self._operations.writer.privileges(spec))
+
+    def _promoted(self, rollout: AppRollout, canaries: Sequence[Canary]) -> list[Canary]:
+        version = f"version {rollout.app_version} of {self._app}"
+        for canary in canaries:
+            if canary.has_failed:
+                why = f" ({canary.result.message})" if canary.result else ""
+                raise FailedPrecondition(f"{version} was {canary.phase}{why}: deploy it again")
+        awaited = sum(step.holds for step in rollout.services.values())
+        if awaited > len(canaries) or any(c.phase is CanaryPhase.STARTING for c in canaries):
+            raise FailedPrecondition(f"{version} is still starting; promote it when it runs")
+        return [
+            replace(
+                self._ended(canary, CanaryPhase.PROMOTING, "promoted by hand"),
+                share=100
+                if canary.mode is CanaryMode.PREVIEW
+                else canary.share or canary.settings.share or 1,
+            )
+            for canary in canaries
+            if canary.phase is CanaryPhase.SERVING
+        ]
+
+    def _aborted(self, canaries: Sequence[Canary]) -> list[Canary]:
+        if all(canary.phase is CanaryPhase.PROMOTED for canary in canaries):
+            raise FailedPrecondition(
+                f"version {canaries[0].app_version} of {self._app} was already promoted;"
+                f" `shoal rollback {self._app}` undoes it"
+            )
+        return [
+            self._ended(canary, CanaryPhase.ABORTED, "aborted by hand")
+            for canary in canaries
+            if not canary.has_ended
+        ]
+
+    def _ended(self, canary: Canary, phase: CanaryPhase, message: str) -> Canary:
+        old, new = request_counts(self._traffic.get(canary.candidate, Traffic()))
+        result = CanaryResult(message=message, old=old, new=new)
+        return in_phase(replace(canary, result=result), phase, self._now)
+
+
+def _changed_services(rollout: AppRollout) -> list[str]:
+    return [name for name, step in rollout.services.items() if step.action != "keep"]

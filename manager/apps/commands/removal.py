@@ -1,0 +1,215 @@
+"""Removes an app and its history. Its volumes are kept, unless the caller asks."""
+
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec.structs import replace
+
+from manager.apps.records.settings import read_settings
+from manager.apps.records.versions import kept_versions, stored_versions
+from manager.apps.volumes.bind_volumes import known_volumes
+from manager.apps.volumes.volume_removal import (
+    AppVolumes,
+    VolumeNodes,
+    keeping_anonymous_volumes,
+)
+from manager.control.lookup import visible_networks, visible_payloads
+from manager.control.networks import users_of
+from manager.control.operations import Operations
+from manager.control.wait_until import wait_until
+from manager.orchestration.orchestrator.slots import unreachable
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited, caller_sees
+from shoal.model.api.apps import AppRemoval
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.compose_files import ComposeFiles, app_owner
+from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
+from shoal.model.apps.settings import AppSettings, VersionSources
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.defaults import longest_stop_time, secret_and_config_ids
+from shoal.model.errors import NotFound
+from shoal.model.formats.wording import counted
+from shoal.model.ids import ServiceID
+from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.rollouts import AppRollout
+from shoal.model.volume_backups import AppRestore
+
+STOP_SECONDS = 30.0
+"""How long the request waits for tasks to stop."""
+_BATCH = 50
+
+_Shared = Network | Secret | Config
+
+
+class AppRemover:
+    """Removes one app. If interrupted, repeating the request finishes the removal.
+
+    With `nodes`, it deletes the app's volumes too, even if nothing else is left of the app.
+    """
+
+    def __init__(
+        self, operations: Operations, clock: Clock, app: str, nodes: VolumeNodes | None = None
+    ) -> None:
+        self._nodes = nodes
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._app = app
+
+    async def plan(self) -> AppRemoval:
+        """Return what would be removed. Raises if the caller may not remove all of it."""
+        await self._operations.barrier.wait()
+        if (restore := self._memory.keyed(AppRestore, self._app)) is not None:
+            restore.check_ended()  # it would go on, and fill the next app of this name
+        volumes = AppVolumes(self._memory, self._app)
+        removal = await self._plan_objects(volumes)
+        if self._nodes is not None:
+            removal = await volumes.plan(self._nodes, removal)
+        has_objects = removal.services or removal.versions or _objects(self._memory, self._app)
+        has_settings = self._memory.keyed(AppSettings, self._app) is not None
+        if not (has_objects or has_settings or removal.volumes or removal.is_incomplete):
+            raise _not_found(self._memory, self._app)
+        return removal
+
+    async def _plan_objects(self, volumes: AppVolumes) -> AppRemoval:
+        view, app = self._memory, self._app
+        services, versions = list(view.services_of_app(app)), kept_versions(view, app)
+        objects = _objects(view, app)
+        unused = [item for item in objects if not _is_used_outside(view, app, item)]
+        changes: list[Change] = [Delete(item) for item in (*services, *unused)]
+        await self._operations.writer.admit([*changes, *self._recreations()])
+        values = read_settings(view, self._operations.sealer, app).values
+        variables = [counted(len(values), "stored variable")] if values else []
+        return AppRemoval(
+            services=tuple(sorted(short_name(service.spec) for service in services)),
+            objects=(*sorted(map(_description, unused)), *variables),
+            versions=len(versions),
+            kept_objects=tuple(
+                sorted(_description(item) for item in objects if item not in unused)
+            ),
+            kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
+            volume_notes=volumes.anonymous,
+        )
+
+    def _recreations(self) -> Iterator[Change]:
+        """Yield hypothetical service creations, to authorize deleting their history."""
+        if not caller_is_limited() or self._memory.services_of_app(self._app):
+            return
+        now = self._clock.now()
+        for version in stored_versions(self._memory, self._app)[-1:]:
+            for spec in version.services.values():
+                identity = ServiceID(self._operations.ids.new())
+                yield Create(Service(id=identity, created_at=now, updated_at=now, spec=spec))
+
+    async def remove(self) -> AppRemoval:
+        """Remove the app, and return what was removed and what was kept."""
+        removal, operations = await self.plan(), self._operations
+        volumes = AppVolumes(self._memory, self._app)
+        stop_times = [
+            longest_stop_time(s.spec) for s in self._memory.services_of_app(self._app)
+        ]
+        # This aborts a deploy in progress.
+        await operations.writer.write(partial(self._history_deletion, volumes))
+        removed: set[ServiceID] = set()
+        while batch := await operations.writer.write(self._service_deletion):
+            removed.update(batch)
+        for item in _objects(self._memory, self._app):
+            if isinstance(item, Network):
+                await operations.networks.remove_if_unused(item.id)
+            else:
+                await operations.writer.write(partial(self._payload_deletion, item))
+        await operations.writer.record("app", "remove", self._app)
+        stopped = partial(_have_stopped, self._memory, removed)
+        extra = max(stop_times).total_seconds() if self._nodes and stop_times else 0
+        has_stopped = await wait_until(self._memory, stopped, STOP_SECONDS + extra)
+        if self._nodes is not None:
+            removal = await volumes.remove(self._nodes, removal)
+            if removal.volumes:
+                detail = ", ".join(removal.volumes)
+                await operations.writer.record("app", "remove volumes", self._app, detail)
+        return replace(removal, is_stopping=not has_stopped)
+
+    def _history_deletion(self, volumes: AppVolumes) -> tuple[Group, None]:
+        view, app = self._memory, self._app
+        records = (
+            *stored_versions(view, app),
+            *view.all_keyed(VersionNote, app),
+            view.keyed(ComposeFiles, app_owner(app)),
+            view.keyed(AppOrigin, app),
+            view.keyed(AppRollout, app),
+            view.keyed(AppSettings, app),
+            *view.all_keyed(VersionSources, app),
+            view.keyed(AppEdits, app),
+            view.keyed(AppDomains, app),
+            None if known_volumes(view, app) else view.keyed(AppBinds, app),
+            view.keyed(AddressPlan, app),
+        )
+        deletions = (Delete(item) for item in records if item)
+        changes = (*deletions, *volumes.record_changes(self._clock.now()))
+        return Group(changes, f"app {app} removed"), None
+
+    def _service_deletion(self) -> tuple[Group, list[ServiceID]]:
+        everything = self._memory.services()  # with those of one-off tasks
+        services = [s for s in everything if app_of(s.spec.labels) == self._app][:_BATCH]
+        changes: list[Change] = [Delete(service) for service in services]
+        for service in services if self._nodes is None else ():
+            changes += keeping_anonymous_volumes(self._memory, service, self._clock.now())
+        group = Group(tuple(changes), f"app {self._app} removed")
+        return group, [service.id for service in services]
+
+    def _payload_deletion(self, payload: Secret | Config) -> tuple[Group, None]:
+        present = self._memory.find(payload.id)
+        if present is None or _is_used_outside(self._memory, self._app, payload):
+            return Group(()), None
+        return Group((Delete(present),), f"app {self._app} removed"), None
+
+
+def _not_found(view: View, app: str) -> NotFound:
+    service = view.service_named(app)
+    if service is None or not caller_sees(owner := app_of(service.spec.labels)):
+        return NotFound(f"app {app} not found")
+    if owner:
+        return NotFound(f"app {app} not found: that is a service of app {owner}")
+    return NotFound(
+        f"app {app} not found: that is a service, which `docker service rm` removes"
+    )
+
+
+def _objects(view: View, app: str) -> list[_Shared]:
+    payloads: list[Secret | Config] = [
+        *visible_payloads(view.secrets()),
+        *visible_payloads(view.configs()),
+    ]
+    return [
+        *(network for network in visible_networks(view) if app_of(network.spec.labels) == app),
+        *(payload for payload in payloads if app_of(payload.labels) == app),
+    ]
+
+
+def _is_used_outside(view: View, app: str, item: _Shared) -> bool:
+    if not isinstance(item, Network):
+        return any(
+            item.id in secret_and_config_ids(service.spec.task_template)
+            for service in view.services()
+            if app_of(service.spec.labels) != app
+        )
+    services, tasks = users_of(view, item)
+    return any(app_of(service.spec.labels) != app for service in services) or any(
+        task.attached is not None or app_of(task.service_spec.labels) != app for task in tasks
+    )
+
+
+def _description(item: _Shared) -> str:
+    return f"{type(item).__name__.lower()} {item.name}"
+
+
+def _have_stopped(view: View, services: set[ServiceID]) -> bool:
+    return all(
+        task.ended or task.node_id is None or unreachable(view, task)
+        for service in services
+        for task in view.tasks_of_service(service)
+    )

@@ -1,0 +1,163 @@
+"""Checks a request to change variables or secrets, and says which services it reaches."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.apps.intents.settings import SettingsChanges, imported_variables
+from manager.apps.intents.target import StoreChange
+from manager.apps.records.settings import read_settings
+from manager.apps.status.settings import Reach, SettingsListing
+from manager.control.operations import Operations
+from manager.store.draft import Draft
+from manager.store.tables import tables_of
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
+from shoal.model.access.privileges import refuse
+from shoal.model.api.app_settings import SecretsChange, VariablesChange
+from shoal.model.apps.settings import check_app_name
+from shoal.model.apps.versions import short_name
+from shoal.model.errors import Conflict
+from shoal.model.formats.wording import first_names
+
+_NAMED = 10
+_AUDITED = 50
+
+
+class CheckedChange(Struct, frozen=True, kw_only=True):
+    """A valid change, with the notices for its user and the names for the audit log."""
+
+    change: StoreChange
+    notices: tuple[str, ...]
+    set_names: tuple[str, ...]
+    removed_names: tuple[str, ...]
+
+
+class SettingsRequests:
+    """The current caller's requests about one app's variables and secrets."""
+
+    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
+        check_app_name(app)
+        self._operations = operations
+        self._view = operations.memory
+        self._app = app
+        self._changes = SettingsChanges(operations, app, current_caller(), clock.now())
+
+    async def listing(self, change: StoreChange = lambda _: ()) -> SettingsListing:
+        """Return the app's settings as they would be after a change."""
+        await self._operations.barrier.wait()
+        objects = self._view.objects()
+
+        def build() -> SettingsListing:
+            draft = Draft(tables_of(objects))
+            draft.apply(change(draft))
+            return SettingsListing(draft, self._operations.sealer, self._app)
+
+        return await asyncio.to_thread(build)
+
+    async def of_variables(self, request: VariablesChange) -> CheckedChange:
+        await self._operations.barrier.wait()
+        stored = read_settings(self._view, self._operations.sealer, self._app).values
+        imported, skipped = await asyncio.to_thread(imported_variables, request, stored)
+        request = replace(request, set={**imported, **request.set})
+        change = partial(self._changes.of_variables, request)
+        listing = await self.listing(change)
+        names = (*request.set, *request.unset)
+        reaches = await asyncio.to_thread(lambda: {n: listing.of_variable(n) for n in names})
+        await self._check_role("variable", reaches, request.services)
+        notices = [*self._variable_notices(request, reaches)]
+        if skipped:
+            notices.append(
+                f"not imported: {_names(skipped)}; a name needs a value, and settings of"
+                " Compose itself stay in the shell or in .env"
+            )
+        return CheckedChange(
+            change=change,
+            notices=tuple(notices),
+            set_names=tuple(request.set),
+            removed_names=request.unset,
+        )
+
+    async def of_secrets(self, request: SecretsChange) -> CheckedChange:
+        change = partial(self._changes.of_secrets, request)
+        listing = await self.listing(change)
+        names = (*request.set, *request.remove)
+        reaches = await asyncio.to_thread(lambda: {n: listing.of_secret(n) for n in names})
+        await self._check_role("secret", reaches, request.services)
+        for name in () if request.services or request.no_deploy else request.remove:
+            if users := reaches[name].own:
+                raise Conflict(
+                    f"the secret {name} is listed by {_names(users)}: remove it from the"
+                    " Compose file and deploy first. With --no-deploy it is removed anyway,"
+                    " and the next deploy takes it from the project"
+                )
+        advice = "list it under a service's `secrets:` and deploy, or add --service SERVICE"
+        return CheckedChange(
+            change=change,
+            notices=tuple(self._reach_notices({n: reaches[n] for n in request.set}, advice)),
+            set_names=tuple(request.set),
+            removed_names=request.remove,
+        )
+
+    async def audit(self, kind: str, checked: CheckedChange) -> None:
+        for action, names in (("set", checked.set_names), ("remove", checked.removed_names)):
+            if names:
+                detail = first_names(sorted(names), _AUDITED)
+                await self._operations.writer.record(kind, action, self._app, detail)
+
+    async def _check_role(
+        self, kind: str, reaches: Mapping[str, Reach], named: Sequence[str]
+    ) -> None:
+        """Refuse a deployer's change for a privileged service, even if it is only stored."""
+        for service in (
+            list(self._view.services_of_app(self._app)) if caller_is_limited() else ()
+        ):
+            key = short_name(service.spec)
+            for name in [n for n, reach in reaches.items() if key in (*reach.services, *named)][
+                :1
+            ]:
+                refuse(
+                    f"the {kind} {name} reaches service {key}, which has",
+                    await self._operations.writer.privileges(service.spec),
+                )
+
+    def _variable_notices(
+        self, request: VariablesChange, reaches: Mapping[str, Reach]
+    ) -> Iterator[str]:
+        advice = "write ${NAME} in the Compose file and deploy, or add --service SERVICE"
+        yield from self._reach_notices({name: reaches[name] for name in request.set}, advice)
+        own, late = defaultdict[str, list[str]](list), defaultdict[str, list[str]](list)
+        for name, reach in reaches.items():
+            for key in reach.own if name in request.set else ():
+                own[key].append(name)
+            for key in reach.at_deploy:
+                late[key].append(name)
+        for key, names in own.items():
+            yield (
+                f"service {key} keeps its own value of {_names(names)}: add --service {key} to"
+                " replace it"
+            )
+        for key, names in late.items():
+            yield (
+                f"service {key} has {_names(names)} in a build, a mount or a path, which only"
+                " `shoal deploy` changes"
+            )
+
+    def _reach_notices(self, reaches: Mapping[str, Reach], advice: str) -> Iterator[str]:
+        if not self._view.services_of_app(self._app):
+            return
+        groups = defaultdict[str, list[str]](list)
+        for name, reach in reaches.items():
+            groups[_names(reach.services)].append(name)
+        for services, names in sorted(groups.items(), reverse=True):
+            verb = "reaches" if len(names) == 1 else "reach"
+            rest = services or f"no service: {advice}"
+            yield f"{_names(names)} {verb} {rest}"
+
+
+def _names(names: Sequence[str]) -> str:
+    return first_names(sorted(names), _NAMED)

@@ -1,0 +1,186 @@
+"""Starts or restarts the services of an app in their `depends_on` order. Adds no version."""
+
+import asyncio
+from collections.abc import Collection, Iterator
+from datetime import timedelta
+
+from msgspec.structs import replace
+from typing_extensions import override
+
+from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.records.versions import current_number
+from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
+from manager.apps.rollout.service_group import ServiceGroup
+from manager.apps.rollout.service_rollout import ServiceRollout
+from manager.apps.rollout.service_stops import starting
+from manager.apps.rollout.service_writer import ServiceWriter
+from manager.apps.specs.service_specs import with_force_update
+from manager.apps.status.app import app_status
+from manager.apps.status.canaries import ended_hold_notices
+from manager.control.operations import Operations
+from manager.control.services import ServiceUpdate, changed_service
+from manager.control.waking import waking
+from manager.replicas import is_asleep
+from manager.view import View, is_stopped
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.clock import Clock
+from shoal.model.api.apps import DeployEvent, Progress, Verdict
+from shoal.model.apps.versions import AppVersion, short_name
+from shoal.model.changes import Change, Group, Update
+from shoal.model.defaults import is_job
+from shoal.model.errors import Conflict, Unavailable
+from shoal.model.formats.wording import first_names
+from shoal.model.objects import Service, Task
+from shoal.model.sidecars import owner_names
+
+_NAMED = 5
+
+
+class Start:
+    """One request to start services. With `restarts`, those that run get new tasks."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        clock: Clock,
+        app: str,
+        names: Collection[str],
+        timeout: timedelta,
+        *,
+        restarts: bool,
+    ) -> None:
+        self._operations = operations
+        self._memory = view = operations.memory
+        self._app = app
+        writer = _StartWriter(operations, clock, app)
+        steps = _steps(view, app, names, restarts=restarts)
+        self._group = ServiceGroup(
+            view, writer, (ServiceRollout(step, view, writer, clock, timeout) for step in steps)
+        )
+        self._services = self._group.services
+        self._verb = "restart" if restarts else "start"
+        self._subject = ", ".join(f"{app}/{name}" for name in names) or app
+
+    async def check(self) -> None:
+        """Raise unless the caller may change all of the services."""
+        steps = (service.step for service in self._services.values())
+        await self._operations.writer.admit(
+            [Update(s.before) for s in steps if s.before and s.action is not Action.KEEP]
+        )
+
+    async def run(self, send: Send) -> None:
+        """Start the services, sending progress events and then the result."""
+        error, lines = "", ProgressLines(send)
+        steps = (service.step for service in self._services.values())
+        restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
+        for notice in ended_hold_notices(self._memory, restarted):
+            await send(DeployEvent(notice=notice))
+        try:
+            with self._memory.woken_by(Service, Task) as changed:
+                while not await self._advance(lines):
+                    await asyncio.sleep(REST_SECONDS)
+                    await wait_for_event(changed, POLL_SECONDS)
+                    changed.clear()
+        except Conflict as conflict:
+            error = str(conflict)
+        except Unavailable as failure:
+            error = f"{failure}; run the command again to continue"
+        await send(DeployEvent(verdict=self._verdict(error)))
+
+    async def _advance(self, lines: ProgressLines) -> bool:
+        """Advance each service by one step. Return whether all have succeeded or failed."""
+        await self._operations.barrier.wait()
+        await self._group.advance()
+        await lines.show(map(_progress, self._services.values()))
+        return self._group.is_done
+
+    def _verdict(self, error: str) -> Verdict:
+        services = self._services.values()
+        failures = tuple(replace(s.failure, outcome="") for s in services if s.failure)
+        changed = any(service.step.action is not Action.KEEP for service in services)
+        if failures and not error:
+            error = f"{first_names([failure.service for failure in failures], _NAMED)} failed"
+            if skipped := [s.name for s in services if s.progress.failed and not s.failure]:
+                error += f"; skipped because of that: {first_names(skipped, _NAMED)}"
+        summary = f"{self._verb.capitalize()}ed {self._subject}"
+        if error:
+            summary = f"the {self._verb} of {self._subject} has failed: {error}"
+        elif not changed:
+            reason = "is not stopped" if self._verb == "start" else "has only jobs"
+            summary = f"No changes: {self._subject} {reason}"
+        return Verdict(
+            succeeded=not error,
+            changed=changed,
+            summary=summary,
+            status=app_status(self._memory, self._app, self._operations.me),
+            failures=failures,
+        )
+
+
+def _progress(service: ServiceRollout) -> Progress:
+    progress, words = service.progress, {"Updating": "Restarting", "Updated": "Restarted"}
+    if service.step.action is not Action.UPDATE:
+        return progress
+    return replace(progress, state=words.get(progress.state, progress.state))
+
+
+def _steps(
+    view: View, app: str, names: Collection[str], *, restarts: bool
+) -> Iterator[ServiceStep]:
+    """Yield a step for each named service, and for the stopped ones that they depend on.
+
+    Sleeping services are woken. A restart skips jobs, and sidecars that get new tasks with
+    their owners anyway.
+    """
+    named, waits = named_services(view, app, names), dependencies(view, app)
+    services, needed = named_services(view, app, ()), set(named)
+    for name in reversed(waits):
+        if name in needed:
+            needed.update(dependency.service for dependency in waits[name])
+    actions = {}
+    for name in filter(needed.__contains__, waits):
+        spec = services[name].spec
+        if is_stopped(view, services[name]) or is_asleep(view, services[name]):
+            actions[name] = Action.CREATE
+        elif name in named and not is_job(spec):
+            follows = any(owner in named for owner in owner_names(spec))
+            actions[name] = Action.UPDATE if restarts and not follows else Action.KEEP
+    for name, action in actions.items():
+        spec = services[name].spec
+        if action is Action.UPDATE:
+            spec = with_force_update(spec, spec.task_template.force_update + 1)
+        depends_on = tuple(wait for wait in waits[name] if wait.service in actions)
+        yield ServiceStep(
+            action=action, spec=spec, before=services[name], depends_on=depends_on
+        )
+
+
+class _StartWriter(ServiceWriter):
+    """Starts a service for the action `create`, and replaces its tasks for `update`."""
+
+    @override
+    async def apply(self, step: ServiceStep) -> None:
+        def decide() -> tuple[Change, ...]:
+            view, now = self._memory, self._clock.now()
+            service = view.service_named(step.spec.name)
+            if service is None or step.before is None or service.spec != step.before.spec:
+                raise Conflict(f"service {short_name(step.spec)} was changed meanwhile")
+            if step.action is Action.UPDATE:
+                request = ServiceUpdate(spec=step.spec, version=service.version)
+                changed = changed_service(view, service, request, now)
+                return Update(changed), *self._amended_version(changed)
+            if is_asleep(view, service):
+                return waking(view, service.id, "it was started", now).changes
+            return starting(view, service, now) if is_stopped(view, service) else ()
+
+        if step.action is not Action.KEEP:
+            await self.commit(lambda: Group(decide(), "started"))
+            self._stopped.discard(step.spec.name)
+
+    def _amended_version(self, service: Service) -> Iterator[Change]:
+        """Put the new spec into the current version: restarts must not fill the history."""
+        number = current_number(self._memory, self._app)
+        if version := self._memory.keyed(AppVersion, f"{self._app}/{number}"):
+            services = {**version.services, service.spec.name: service.spec}
+            yield Update(replace(version, services=services))

@@ -1,0 +1,154 @@
+"""Stops the services of an app, each after the services that depend on it."""
+
+from collections.abc import Collection, Iterator
+from datetime import timedelta
+from functools import partial
+
+from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.rollout.progress import Send
+from manager.apps.rollout.service_stops import stopping
+from manager.apps.status.app import app_status
+from manager.apps.status.canaries import ended_hold_notices
+from manager.control.operations import Operations
+from manager.control.wait_until import wait_until
+from manager.orchestration.orchestrator.restart import STOP_MARGIN
+from manager.orchestration.orchestrator.slots import name_of, unreachable
+from manager.view import is_stopped
+from shoal.common.clock import Clock, monotonic
+from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
+from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.changes import Group, Update
+from shoal.model.defaults import longest_stop_time
+from shoal.model.errors import ClusterError
+from shoal.model.formats.wording import first_names
+from shoal.model.objects import Service
+from shoal.model.states import TaskState
+
+_NAMED = 5
+
+
+class Stop:
+    """One request to stop services. Repeating an interrupted request finishes it."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        clock: Clock,
+        app: str,
+        names: Collection[str],
+        timeout: timedelta,
+    ) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._app = app
+        self._timeout = timeout
+        self._services = named_services(self._memory, app, names)
+        self._waiting = dict(self._services)
+        self._deadlines: dict[str, float] = {}
+        self._late: list[str] = []
+        self._has_changed = False
+        self._subject = ", ".join(f"{app}/{name}" for name in names) or app
+
+    async def check(self) -> None:
+        """Raise unless the caller may stop all of the services."""
+        await self._operations.writer.admit([Update(s) for s in self._services.values()])
+
+    async def run(self, send: Send) -> None:
+        """Stop the services, sending progress events and then the result."""
+        error = ""
+        view = self._memory
+        if not all(is_stopped(view, service) for service in self._services.values()):
+            # Stopping any service ends the app's rollout, and with it each canary.
+            for notice in ended_hold_notices(view, view.services_of_app(self._app)):
+                await send(DeployEvent(notice=notice))
+        try:
+            while self._waiting or self._deadlines:
+                await self._advance(send)
+        except ClusterError as failure:
+            error = f"{failure}; run the command again to continue"
+        if self._late and not error:
+            error = f"tasks of {first_names(self._late, _NAMED)} are still stopping"
+        for notice in self._notices():
+            await send(DeployEvent(notice=notice))
+        summary = f"Stopped {self._subject}"
+        if error:
+            summary = f"{self._subject} has not stopped yet: {error}"
+        elif not self._has_changed:
+            summary = f"No changes: {self._subject} is stopped"
+        status = app_status(self._memory, self._app, self._operations.me)
+        verdict = Verdict(
+            succeeded=not error, changed=self._has_changed, summary=summary, status=status
+        )
+        await send(DeployEvent(verdict=verdict))
+
+    async def _advance(self, send: Send) -> None:
+        needed = {
+            dependency.service
+            for name, waits in dependencies(self._memory, self._app).items()
+            if name in self._waiting or name in self._deadlines
+            for dependency in waits
+        }
+        for name in [name for name in self._waiting if name not in needed]:
+            service = self._waiting.pop(name)
+            if await self._operations.writer.write(partial(self._decide, service)):
+                self._has_changed = True
+            limit = self._timeout or longest_stop_time(service.spec) + STOP_MARGIN
+            self._deadlines[name] = monotonic() + limit.total_seconds()
+            if not self._has_stopped(name):
+                await send(_progress(service, "Stopping"))
+        seconds = min(KEEP_ALIVE_SECONDS / 2, min(self._deadlines.values()) - monotonic())
+        if not await wait_until(
+            self._memory, lambda: any(map(self._has_stopped, self._deadlines)), seconds
+        ):
+            await send(DeployEvent())
+        for name, deadline in list(self._deadlines.items()):
+            if self._has_stopped(name):
+                await send(_progress(self._services[name], "Stopped", done=True))
+            elif monotonic() >= deadline:
+                self._late.append(short_name(self._services[name].spec))
+            else:
+                continue
+            del self._deadlines[name]
+
+    def _decide(self, chosen: Service) -> tuple[Group, bool]:
+        service = self._memory.service(chosen.id)
+        if service is None or is_stopped(self._memory, service):
+            return Group(()), False
+        return Group(stopping(self._memory, service, self._clock.now()), "stopped"), True
+
+    def _has_stopped(self, name: str) -> bool:
+        return all(
+            task.ended
+            or (
+                (task.status.state < TaskState.ASSIGNED or unreachable(self._memory, task))
+                and not task.wanted
+            )
+            for task in self._memory.tasks_of_service(self._services[name].id)
+        )
+
+    def _notices(self) -> Iterator[str]:
+        view = self._memory
+        for service in self._services.values():
+            nodes = {
+                name_of(node)
+                for task in view.tasks_of_service(service.id)
+                if not task.ended and task.node_id and unreachable(view, task)
+                if (node := view.node(task.node_id)) is not None
+            }
+            if nodes:
+                yield (
+                    f"{short_name(service.spec)} may still run on {', '.join(sorted(nodes))},"
+                    " which does not respond; it stops when the node returns"
+                )
+        for service in view.services():
+            labels, tasks = service.spec.labels, view.tasks_of_service(service.id)
+            is_run = is_one_off(labels) and app_of(labels) == self._app
+            if is_run and any(not task.ended for task in tasks):
+                yield f"the one-off task {service.spec.name} keeps running until it ends"
+
+
+def _progress(service: Service, state: str, *, done: bool = False) -> DeployEvent:
+    name = short_name(service.spec)
+    return DeployEvent(progress=Progress(kind="service", name=name, state=state, done=done))

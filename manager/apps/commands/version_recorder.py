@@ -1,0 +1,148 @@
+"""Stores an app's version before an Engine API client starts changing it.
+
+`docker stack deploy` sends many requests for one version: it lists the stack's services, then
+writes each once, all through one manager. So a batch of requests ends at such a listing, at the
+second write of a service, at another caller's write, or after a pause. Batches are only in
+memory: a manager restart during one creates an extra version.
+"""
+
+from collections.abc import Callable, Iterable
+
+import msgspec
+import structlog
+
+from manager.apps.records.app_records import AppRecords
+from manager.apps.records.version_notes import noting
+from manager.apps.records.versions import adding, settled, stored_versions, unstored_version
+from manager.control.lookup import find_service
+from manager.control.operations import Operations
+from shoal.common.clock import Clock, monotonic
+from shoal.common.engine_http.callers import current_caller
+from shoal.model.apps.versions import app_of
+from shoal.model.audit import Caller
+from shoal.model.changes import Group, Update
+from shoal.model.errors import ClusterError
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
+
+_log = structlog.get_logger(__name__)
+
+PAUSE_SECONDS = 2.0
+STACK_PAUSE_SECONDS = 120.0
+"""`docker stack deploy` queries a registry between services, which can be slow."""
+
+
+class _Batch(msgspec.Struct):
+    """The requests that form one version, following the stored version `after`."""
+
+    pause: float
+    ends_at: float
+    after: int | None = None
+    caller: Caller | None = None
+    written: set[str] = msgspec.field(default_factory=set)
+
+
+class VersionRecorder:
+    """Groups Engine API service requests into app versions; called before each request."""
+
+    def __init__(self, operations: Operations, clock: Clock) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._batches: dict[str, _Batch] = {}
+
+    def listed(self, label_filters: Iterable[str]) -> None:
+        """Handle a service list request; filtering by app starts a new batch."""
+        for name, _, app in (text.partition("=") for text in label_filters):
+            if name == APP_LABEL:
+                before = self._open_batch(app)
+                batch = self._begin(app, STACK_PAUSE_SECONDS)
+                if before is not None and not before.written:
+                    batch.after = before.after  # `--prune` removes services, then lists again
+
+    async def before_write(self, spec: ServiceSpec) -> None:
+        """Note that a service is about to be created or updated."""
+        if app := app_of(spec.labels):
+            (await self._batch_for(app, spec.name)).written.add(spec.name)
+
+    async def after_update(self, before: ServiceSpec, after: ServiceSpec) -> None:
+        """Record an update as a manual edit, unless it is part of `docker stack deploy`."""
+        if not (app := app_of(after.labels)):
+            return
+        await self.after_write(after)
+        batch = self._open_batch(app)
+        is_from_stack_file = batch is not None and batch.pause == STACK_PAUSE_SECONDS
+        if not is_from_stack_file or current_caller().via == "dashboard":
+            await AppRecords(self._operations, self._clock, app).record_edits([(before, after)])
+
+    async def after_write(self, spec: ServiceSpec | None) -> None:
+        """Record the caller as the author of the version that the write has changed."""
+        if spec is None or not (app := app_of(spec.labels)):
+            return
+
+        def decide() -> tuple[Group, None]:
+            version = unstored_version(self._memory, app)
+            changes = noting(self._memory, version, current_caller()) if version else ()
+            return Group(changes, f"author of app {app} stored"), None
+
+        if decide()[0].changes:
+            await self._write(app, decide)
+
+    async def before_removal(self, name_or_id: str) -> ServiceSpec | None:
+        """Note that a service is about to be removed; return its spec."""
+        try:
+            spec = find_service(self._memory, name_or_id).spec
+        except ClusterError:
+            return None  # the removal repeats the lookup, and reports the error
+        if app := app_of(spec.labels):
+            await self._batch_for(app, spec.name)
+        return spec
+
+    async def _batch_for(self, app: str, service: str) -> _Batch:
+        batch = self._open_batch(app)
+        caller = current_caller()
+        if batch is None or service in batch.written or batch.caller not in (None, caller):
+            batch = self._begin(app, PAUSE_SECONDS)
+        batch.caller = caller
+        if batch.after != self._last_number(app):
+            await self._store_version(app)
+            batch.after = self._last_number(app)
+        batch.ends_at = monotonic() + batch.pause
+        return batch
+
+    def _open_batch(self, app: str) -> _Batch | None:
+        batch = self._batches.get(app)
+        return batch if batch is not None and monotonic() < batch.ends_at else None
+
+    def _begin(self, app: str, pause: float) -> _Batch:
+        now = monotonic()
+        self._batches = {
+            key: other for key, other in self._batches.items() if now < other.ends_at
+        }
+        batch = self._batches[app] = _Batch(pause, now + pause)
+        return batch
+
+    def _last_number(self, app: str) -> int:
+        return max(
+            (version.number for version in stored_versions(self._memory, app)), default=0
+        )
+
+    async def _store_version(self, app: str) -> None:
+        def decide() -> tuple[Group, None]:
+            version = unstored_version(self._memory, app)
+            changes = adding(self._memory, version) if version is not None else ()
+            for last in stored_versions(self._memory, app)[-1:]:
+                # Record the outcome of a deploy whose client disconnected, before the change
+                # hides it.
+                if version is None and (ended := settled(self._memory, last)) != last:
+                    changes = (Update(ended),)
+            return Group(changes, f"version of app {app} stored"), None
+
+        await self._operations.barrier.wait()  # without a quorum the request fails here, once
+        await self._write(app, decide)
+
+    async def _write(self, app: str, decide: Callable[[], tuple[Group, None]]) -> None:
+        try:
+            await self._operations.writer.write(decide)
+        except ClusterError as error:  # the request may be the one that frees a full store
+            _log.warning("version of an app not stored", app=app, reason=str(error))

@@ -1,1 +1,0 @@
-"""The domains of `shoal domain`: their record, and how they enter service specs."""

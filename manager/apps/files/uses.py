@@ -1,0 +1,223 @@
+"""Finds which variables and secrets each service of a project names. Pure.
+
+Each service and resource gets an extra key that lists its references. Loading the project then
+carries that key through `extends`, `include` and override files like any other.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+from typing_extensions import override
+
+from manager.apps.files.stored_project import FOLDER_KEYS, FOLDER_SECTIONS, SettingsReader
+from manager.apps.records.service_source import DeployedProject, ServiceSource
+from shoal.common.compose.file_reader import FileReader
+from shoal.common.compose.without_folder import definitions
+from shoal.model.apps.names import service_key
+from shoal.model.apps.versions import short_name
+from shoal.model.compose.interpolation import referenced_names
+from shoal.model.compose.long_form import RESOURCE_KINDS
+from shoal.model.compose.yaml_documents import YamlDocument
+from shoal.model.errors import InvalidArgument
+from shoal.model.spec.service import ServiceSpec
+
+_TRACE = "x-shoal-references"
+_ENVIRONMENT = "environment"
+
+Names = frozenset[str]
+
+
+class Uses(Struct, frozen=True, kw_only=True):
+    """The variables that a service names.
+
+    Attributes:
+        environment: by the entry of its environment in which they are named.
+        at_deploy: those in builds, mounts and paths, which only a deploy applies.
+        other: those in any other key, and in the networks and configs that it uses.
+        secrets: the keys of its secrets, each with the variable that is its content, if any.
+    """
+
+    environment: Mapping[str, Names] = field(default_factory=dict)
+    at_deploy: Names = frozenset()
+    other: Names = frozenset()
+    secrets: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def names(self) -> Names:
+        contents = filter(None, self.secrets.values())
+        return self.other.union(self.at_deploy, contents, *self.environment.values())
+
+
+class UseFinder:
+    """Reads each project only once."""
+
+    def __init__(self) -> None:
+        self._known: list[tuple[DeployedProject, Mapping[str, Uses] | None]] = []
+
+    def of(self, source: ServiceSource, spec: ServiceSpec) -> Uses:
+        """Return what a service names; without readable files, all that its deploy has used."""
+        if (found := self._of_project(source)) is None:
+            return Uses(at_deploy=frozenset(source.project.variables.stored))
+        return found.get(short_name(spec), Uses())
+
+    def in_project(self, source: ServiceSource) -> tuple[Names, Names]:
+        """Return the variables and the secrets that any service of the project names."""
+        found = (self._of_project(source) or {}).values()
+        variables = frozenset().union(*(uses.names for uses in found))
+        return variables, frozenset(key for uses in found for key in uses.secrets)
+
+    def _of_project(self, source: ServiceSource) -> Mapping[str, Uses] | None:
+        for project, found in self._known:
+            if project == source.project:
+                return found
+        self._known.append((source.project, _project_uses(source)))
+        return self._known[-1][1]
+
+
+def _project_uses(source: ServiceSource) -> dict[str, Uses] | None:
+    if (written := source.project.written) is None:
+        return None
+    try:
+        tracer = _Tracer(written, source.project.variables, source.applied.values)
+        document = tracer.document()
+        return {
+            service_key(key): _with_inputs(tracer.uses(document, key), source.project)
+            for key in document["services"]
+        }
+    except InvalidArgument:  # a client of another version may have sent the files
+        return None
+
+
+class _Tracer(SettingsReader):
+    included: Names = frozenset()
+    """The variables in `include`, which may affect any service."""
+
+    @override
+    def documents(self, path: Path) -> list[YamlDocument]:
+        pairs = zip(FileReader.documents(self, path), super().documents(path), strict=True)
+        return [self._traced(written.content, pruned) for written, pruned in pairs]
+
+    def _traced(self, written: Mapping[str, Any], pruned: YamlDocument) -> YamlDocument:
+        self.included |= referenced_names(written.get("include"))
+        content = dict(pruned.content)
+        for section in ("services", *RESOURCE_KINDS):
+            for name, entry in definitions(written, section).items():
+                traced = {**content[section][name], _TRACE: _trace(section, entry)}
+                content[section] = {**content[section], name: traced}
+        return replace(pruned, content=content)
+
+    @override
+    def dotenv(
+        self, path: Path, variables: Mapping[str, str], earlier: Mapping[str, str]
+    ) -> dict[str, str]:
+        """Mark each entry that names variables with another entry, which lists them."""
+        templates = self._templates.get(self.name(path), {})
+        marks = {
+            f"{_TRACE} {key}": " ".join(_entry_names(key, templates.get(key, "")))
+            for key in (*self._project.env_files.get(self.name(path), ()), *templates)
+        }
+        return super().dotenv(path, variables, earlier) | marks
+
+    def uses(self, document: Mapping[str, Any], key: str) -> Uses:
+        service = document["services"][key]
+        trace = dict(service.get(_TRACE, {}))
+        entries = {
+            name.removeprefix(f"{_TRACE} "): names
+            for name, names in service.get(_ENVIRONMENT, {}).items()
+            if name.startswith(f"{_TRACE} ")
+        }
+        own = trace.pop(_ENVIRONMENT, {})
+        environment = {
+            name: frozenset(names.split()) for name, names in (entries | own).items()
+        }
+        for name, names in environment.items():  # an `env_file` sees the entries before it
+            if name not in own:
+                environment[name] = names.union(*(environment.get(n, ()) for n in names))
+        late_keys = (*FOLDER_KEYS, *(("image",) if "build" in service else ()))
+        at_deploy = {name for key in late_keys for name in trace.pop(key, ())}
+        other = {name for names in trace.values() for name in names}
+        secrets = dict.fromkeys(_sources(service, "secrets"), "")
+        for section, name, resource in _resources(document, service):
+            for place, names in resource.get(_TRACE, {}).items():
+                if section == "secrets" and place == _ENVIRONMENT and name in secrets:
+                    secrets[name] = next(iter(names), "")
+                elif section in FOLDER_SECTIONS or place in ("file", "content", _ENVIRONMENT):
+                    is_live = section == "configs" and place != "file"
+                    (other if is_live else at_deploy).update(names)
+                else:
+                    other.update(names)
+        return Uses(
+            environment=environment,
+            at_deploy=self.included | at_deploy,
+            other=frozenset(other),
+            secrets=secrets,
+        )
+
+
+def _trace(section: str, entry: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the names in each key. Sets are mappings, so that merging unites them."""
+    trace: dict[str, Any] = {
+        key: dict.fromkeys(names, True)
+        for key, value in entry.items()
+        if not key.startswith("x-") or key.startswith("x-shoal")
+        if (names := referenced_names(value))
+    }
+    if section != "services":
+        if isinstance(variable := entry.get(_ENVIRONMENT), str) and "$" not in variable:
+            trace[_ENVIRONMENT] = {variable: True}
+        return trace
+    entries = _entries(entry.get(_ENVIRONMENT))
+    trace[_ENVIRONMENT] = {key: " ".join(_entry_names(key, value)) for key, value in entries}
+    if isinstance(build := entry.get("build"), dict):
+        bare = (key for key, value in _entries(build.get("args")) if value is None)
+        trace["build"] = trace.get("build", {}) | dict.fromkeys(bare, True)
+    return trace
+
+
+def _entries(written: object) -> Iterator[tuple[str, object]]:
+    """Yield the entries of a mapping, or of a list of `NAME=value`."""
+    if isinstance(written, dict):
+        yield from written.items()
+    elif isinstance(written, list):
+        for name, equals, value in (str(item).partition("=") for item in written):
+            yield name, value if equals else None
+
+
+def _entry_names(key: str, value: object) -> Names:
+    is_bare = value is None and "$" not in key
+    return frozenset({key}) if is_bare else referenced_names([key, value])
+
+
+def _sources(holder: Mapping[str, Any], section: str) -> Iterable[str]:
+    references = holder.get(section) or ()
+    return references if section == "networks" else [r.get("source") for r in references]
+
+
+def _resources(
+    document: Mapping[str, Any], service: Mapping[str, Any]
+) -> Iterator[tuple[str, str, Mapping[str, Any]]]:
+    for section in RESOURCE_KINDS:
+        default = ("default",) if section == "networks" else ()
+        for name in _sources(service, section) or default:
+            yield section, name, document.get(section, {}).get(name) or {}
+
+
+def _with_inputs(uses: Uses, project: DeployedProject) -> Uses:
+    """Add the variables that `.env` has built the named ones from."""
+    inputs: dict[str, Names] = {}
+
+    def closed(names: Names) -> Names:
+        return names.union(*(inputs.get(name, ()) for name in names))
+
+    for name, template in project.variables.derived.items():
+        inputs[name] = closed(referenced_names(template))
+    contents = frozenset(uses.secrets.values())
+    return replace(
+        uses,
+        environment={key: closed(names) for key, names in uses.environment.items()},
+        at_deploy=closed(uses.at_deploy) | (closed(contents) - contents),
+        other=closed(uses.other),
+    )

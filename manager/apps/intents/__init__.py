@@ -1,0 +1,1 @@
+"""What each command asks for, and the `AppState` that follows from it."""

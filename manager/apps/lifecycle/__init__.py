@@ -1,1 +1,0 @@
-"""Stops, starts, restarts and scales apps, and runs their one-off tasks."""

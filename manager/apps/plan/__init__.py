@@ -1,0 +1,1 @@
+"""Tries rendered specs on a copy of the cluster: errors, risks and placement."""

@@ -1,0 +1,1 @@
+"""Decides which updates get a canary, and what it runs."""

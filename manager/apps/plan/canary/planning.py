@@ -1,0 +1,209 @@
+"""Plans a deploy's canaries, and refuses a hold that cannot run before anything is written."""
+
+import asyncio
+from collections.abc import Callable, Iterator, Sequence
+from datetime import datetime
+from functools import partial
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.intents.target import Target
+from manager.apps.plan.canary.candidate import candidate_spec
+from manager.apps.plan.canary.eligibility import (
+    obstacle,
+    why_not_meant,
+    why_settings_are_unused,
+)
+from manager.apps.plan.dry_run import Simulation
+from manager.apps.plan.node_versions import old_nodes
+from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.specs.readiness import readiness_of
+from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
+from manager.control.operations import Operations
+from manager.ingress.traefik_service import ingress_nodes
+from manager.orchestration.orchestrator.slots import name_of
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.common.clock import monotonic
+from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.versions import short_name
+from shoal.model.canary.records import Canary
+from shoal.model.canary.settings import MAX_SHARE, Judged, canary_settings
+from shoal.model.changes import Create, Delete
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
+from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
+from shoal.model.states import NodeState, TaskState
+from shoal.model.traffic import Traffic, Watched
+
+_ADVICE = "deploy without --canary and --preview"
+_REPLACE_TRAEFIK = f"`docker service update --force {PROXY_SERVICE}`"
+_COUNTER_SECONDS = 2.0
+
+
+async def with_canaries(
+    view: Tables,
+    target: Target,
+    plan: DeployPlan,
+    operations: Operations,
+    ask_agent: AskAgent,
+    now: datetime,
+) -> DeployPlan:
+    """Return the plan with the services that hold, and with what to tell of canaries."""
+    options = target.canary
+    _check_options(options)
+    plan = replace(plan, notices=(*plan.notices, *_ended_hold(view, plan, options)))
+    if target.restores or not options.holds:
+        return plan
+    await require_canary_nodes(view, ask_agent)
+    what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
+    if target.is_unbuilt:
+        detail = f"which services get {what} is known only after the build"
+        return replace(plan, details=(*plan.details, detail))
+    held = _held_steps(view, plan.services)
+    await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
+    judged = [step.spec.name for step, _ in held if _is_judged(step)]
+    if judged and not options.preview and operations.read_traffic is not None:
+        await _check_counters(
+            view, partial(operations.read_traffic, Watched(service=judged[0]))
+        )
+    details = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
+    names = frozenset(step.spec.name for step, _ in held)
+    return replace(plan, held=names, details=(*plan.details, *details))
+
+
+def _ended_hold(view: View, plan: DeployPlan, options: CanaryOptions) -> Iterator[str]:
+    """Yield a notice if the plan takes the place of a version that waits for its promotion."""
+    hold = view.keyed(AppRollout, plan.version.app)
+    if hold is None or not (hold.is_running and hold.canary.holds and plan.services):
+        return
+    canaries = canaries_of(view, hold.app, hold.uid)
+    is_repeated = (hold.app_version, hold.canary) == (plan.version.number, options)
+    if not is_repeated:
+        yield from ended_hold_notices(view, (service for _, service in canaries))
+
+
+def _is_judged(step: ServiceStep) -> bool:
+    return canary_settings(step.spec.labels).judge is not Judged.OFF
+
+
+async def _check_counters(view: View, read: Callable[[], Traffic]) -> None:
+    """Refuse a share that the judge could not watch. A silent node does not refuse it."""
+    deadline = monotonic() + _COUNTER_SECONDS
+    while read().silent and monotonic() < deadline:  # noqa: ASYNC110 - reports are no events
+        await asyncio.sleep(0.1)
+    if names := uncounted_nodes(view, replace(read(), silent=())):
+        raise FailedPrecondition(
+            f"Traefik on {', '.join(names)} does not count the requests of each version, so"
+            " nothing would roll a bad one back. If it was started before Shoal's upgrade, run"
+            f" {_REPLACE_TRAEFIK}; if the ingress has its own"
+            " --metrics arguments, remove them, or use x-shoal-release: {judge: off}"
+        )
+
+
+def _check_options(options: CanaryOptions) -> None:
+    """Refuse options that contradict each other, and a share out of range."""
+    if options.skip + options.preview + (options.share is not None) > 1:
+        raise InvalidArgument("Canary: set only one of Skip, Share and Preview", field="Canary")
+    if options.share is not None and not 1 <= options.share <= MAX_SHARE:
+        raise InvalidArgument(
+            f"Canary.Share: give a percentage from 1 to {MAX_SHARE}, not {options.share}",
+            field="Canary.Share",
+        )
+
+
+async def require_canary_nodes(view: View, ask_agent: AskAgent) -> None:
+    """Raise `FailedPrecondition` if a manager or an ingress node is too old for canaries."""
+    if why := await _why_nodes_cannot(view, ask_agent):
+        raise FailedPrecondition(why)
+
+
+async def _why_nodes_cannot(view: View, ask_agent: AskAgent) -> str:
+    """Return which nodes to upgrade for a canary, or "". An upgrade keeps the old Traefik."""
+    managers, proxies = (n for n in view.nodes() if n.manager is not None), ingress_nodes(view)
+    nodes = {node.id: node for node in (*managers, *proxies)}
+    old = await old_nodes(ask_agent, (n for n in nodes.values() if n.state is NodeState.READY))
+    if not old:
+        return ""
+    then = f", then run {_REPLACE_TRAEFIK}" if any(name_of(n) in old for n in proxies) else ""
+    return f"a canary needs Shoal 0.3: upgrade {', '.join(old)}{then}"
+
+
+async def automatic_notices(
+    view: View, target: Target, plan: DeployPlan, ask_agent: AskAgent
+) -> list[str]:
+    """Return for a dry run which services get an automatic canary, as `gate` would decide."""
+    if target.restores or target.canary.skip or target.canary.holds:
+        return []
+    notices = []
+    of_nodes: str | None = None
+    for step in filter(_is_judged, plan.services):
+        why = why_settings_are_unused(view, step)
+        if not why:
+            if step.before is None or why_not_meant(view, step):
+                continue
+            if of_nodes is None:
+                of_nodes = await _why_nodes_cannot(view, ask_agent)
+            why = of_nodes or obstacle(view, step.spec, step.before)
+        outcome = f"no canary: {why}" if why else "a canary before its update"
+        notices.append(f"service {short_name(step.spec)} gets {outcome}")
+    return notices
+
+
+def _held_steps(view: View, steps: Sequence[ServiceStep]) -> list[tuple[ServiceStep, Service]]:
+    """Return the steps that hold with their services, or raise with the reasons."""
+    held = [(s, s.before) for s in steps if s.before is not None and not why_not_meant(view, s)]
+    reasons = [(step, obstacle(view, step.spec, service)) for step, service in held]
+    if not held:
+        changed = (step for step in steps if step.action not in (Action.KEEP, Action.REMOVE))
+        reasons = [(step, why_not_meant(view, step)) for step in changed]
+    if refusals := [
+        f"service {short_name(step.spec)} cannot have a canary, because {why}: {_ADVICE}"
+        for step, why in reasons
+        if why
+    ]:
+        raise InvalidArgument.listing(refusals)
+    if not held:
+        raise FailedPrecondition("no service has a new version, so there is nothing to hold")
+    return held
+
+
+def _check_room(
+    view: Tables,
+    plan: DeployPlan,
+    held: Sequence[tuple[ServiceStep, Service]],
+    options: CanaryOptions,
+    now: datetime,
+    ids: IdSource,
+) -> None:
+    """Schedule the candidates on a copy of the cluster, beside the old tasks."""
+    candidates = {}
+    for step, service in held:
+        identity = ServiceID(ids.new())
+        spec = candidate_spec(view, service, step.spec, options, identity)
+        candidates[short_name(step.spec)] = Service(id=identity, spec=spec, created_at=now)
+    simulation = Simulation(view, now, ids)
+    simulation.run(
+        [
+            *_superseded_candidates(view, plan.version.app),
+            *plan.placement_changes,
+            *(change for change in plan.all_changes if not isinstance(change.object, Service)),
+            *map(Create, candidates.values()),
+        ]
+    )
+    for name, candidate in candidates.items():
+        task = readiness_of(simulation.view, candidate).blocked
+        if task is not None and task.status.state <= TaskState.PENDING:
+            raise FailedPrecondition(
+                f"service {name} has no room for a new version beside the old one"
+                f" ({task.status.err}): make room, or {_ADVICE}"
+            )
+
+
+def _superseded_candidates(view: View, app: str) -> list[Delete]:
+    """Return the removals of the candidates that a new deploy of the app supersedes."""
+    canaries = (canary for canary in view.all_keyed(Canary) if canary.app == app)
+    return [Delete(service) for c in canaries if (service := view.service(c.candidate))]

@@ -1,0 +1,186 @@
+"""Checks a deploy against the ingress, which needs ports 80 and 443 of every node. Pure.
+
+A service with a domain does not publish them (`manager.apps.compose.ports`). These checks run
+before planning, because the ingress is enabled only after the services are written.
+"""
+
+import re
+from collections.abc import Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.apps.intents.target import Target
+from manager.ingress.domain_ownership import dashboard_domain, routed_services
+from manager.ingress.port_conflicts import (
+    EXAMPLE_DOMAIN,
+    how_to_free,
+    is_web_port,
+    other_ports_text,
+    ports_text,
+    web_ports,
+)
+from manager.ingress.traefik_service import proxy_service
+from manager.view import View
+from shoal.model.apps.domains import own_routes
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.defaults import endpoint_of, is_host_port
+from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.domain_label import DOMAIN_LABEL, TLS_PORT_LABEL
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE
+from shoal.model.spec.service import PortConfig, ServiceSpec
+
+
+def check_ingress_ports(view: View, target: Target, *, is_admin: bool) -> tuple[str, ...]:
+    """Reject conflicts on ports 80 and 443 with a suggested fix. Return notices."""
+    specs = {name: service.spec for name, service in target.app.services.items()}
+    staying = [
+        service.spec
+        for service in view.services()
+        if service.spec.name not in specs and service.spec.name not in target.removed
+    ]
+    if proxy_service(view) is not None:
+        _refuse([_clash_with_ingress(view, spec) for spec in specs.values() if web_ports(spec)])
+        return ()
+    holders = [spec for spec in staying if web_ports(spec)]
+    was_on = view.keyed(IngressSettings, SETTINGS) is not None
+    if not target.restores:
+        _refuse([] if was_on else list(_blocked_ingress(view, target, specs, holders)))
+        _refuse([text for spec in specs.values() for text in _clashes_with_apps(spec, holders)])
+    handed_over = [
+        f"service {short_name(spec)}: it stops publishing {ports_text(ports)}, and its"
+        " domain is unreachable until the ingress is on"
+        for spec in specs.values()
+        if (ports := _handed_over(view, spec))
+    ]
+    if not is_admin:
+        _refuse(
+            [f"{text}. Only an admin can turn it on: ask one to deploy" for text in handed_over]
+        )
+    return tuple(f"{text}: then run `shoal ingress on`" for text in handed_over if was_on)
+
+
+def with_present_domains(view: View, target: Target) -> Target:
+    """On rollback, keep current domains instead of republishing ports 80 and 443.
+
+    The ingress now owns these ports.
+    """
+    if proxy_service(view) is None:
+        return target
+    services, notices = dict(target.app.services), list(target.app.notices)
+    for name, service in target.app.services.items():
+        present, endpoint = view.service_named(name), endpoint_of(service.spec)
+        taken = list(filter(is_web_port, endpoint.ports))
+        if not taken or present is None or not (own := own_routes(present.spec.labels)):
+            continue
+        domains = {DOMAIN_LABEL: ",".join(route.text for route in own)}
+        kept = _domain_labels({**present.spec.labels, **domains}, taken)
+        ports = tuple(port for port in endpoint.ports if port not in taken)
+        spec = replace(
+            service.spec,
+            labels={**service.spec.labels, **kept},
+            endpoint_spec=replace(endpoint, ports=ports),
+        )
+        services[name] = replace(service, spec=spec)
+        notices.append(
+            f"service {short_name(spec)} keeps its domain {kept[DOMAIN_LABEL]} in place of"
+            f" {ports_text(taken)}, which the ingress uses now"
+        )
+    return replace(target, app=replace(target.app, services=services, notices=tuple(notices)))
+
+
+def _domain_labels(labels: Mapping[str, str], taken: list[PortConfig]) -> dict[str, str]:
+    """Return the domain labels to keep, pointed at port 80's old target port."""
+    names = (DOMAIN_LABEL, TLS_PORT_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
+    kept = {name: labels[name] for name in names if name in labels}
+    targets = [str(port.target_port) for port in taken if _number(port) == ("tcp", 80)]
+    if targets and DOMAIN_PORT_FROM_FILE in kept:
+        present = re.escape(kept[DOMAIN_PORT_FROM_FILE])
+        kept[DOMAIN_LABEL] = re.sub(rf":{present}\b", f":{targets[0]}", kept[DOMAIN_LABEL])
+        kept[DOMAIN_PORT_FROM_FILE] = targets[0]
+    return kept
+
+
+def _refuse(refusals: list[str]) -> None:
+    if refusals:
+        raise InvalidArgument.listing(refusals)
+
+
+def _clash_with_ingress(view: View, spec: ServiceSpec) -> str:
+    ports = web_ports(spec)
+    text = (
+        f"service {short_name(spec)}: the ingress uses {ports_text(ports)} for the cluster's"
+        f" domains. {_what_to_write(spec)}"
+    )
+    if dashboard_domain(view) or any(
+        service.spec.name != spec.name for service, _ in routed_services(view)
+    ):
+        return text
+    return f"{text}. Or run `shoal ingress off`: no other service has a domain"
+
+
+def _what_to_write(spec: ServiceSpec) -> str:
+    return (
+        f"Add `x-shoal-domain: {EXAMPLE_DOMAIN}` with your domain to the service, or deploy"
+        f" with `--domain {short_name(spec)}={EXAMPLE_DOMAIN}`: the ingress then forwards that"
+        f" domain's requests to it. Or write `{other_ports_text(web_ports(spec))}`"
+    )
+
+
+def _blocked_ingress(
+    view: View, target: Target, specs: Mapping[str, ServiceSpec], holders: list[ServiceSpec]
+) -> Iterator[str]:
+    """Yield an error for each service that prevents enabling the ingress."""
+    with_domain = [
+        spec
+        for spec in specs.values()
+        if DOMAIN_LABEL in spec.labels and not (target.is_edit and _has_domain(view, spec.name))
+    ]
+    for first in with_domain[:1]:
+        name = short_name(first)
+        for spec in filter(web_ports, specs.values()):
+            yield (
+                f"service {short_name(spec)}: the ingress needs {ports_text(web_ports(spec))}"
+                f" for the domain of service {name}. {_what_to_write(spec)}"
+            )
+        for holder in holders:
+            yield (
+                f"service {name}: its domain needs the ingress on ports 80 and 443, but"
+                f" {how_to_free(holder)}"
+            )
+
+
+def _has_domain(view: View, name: str) -> bool:
+    present = view.service_named(name)
+    return present is not None and DOMAIN_LABEL in present.spec.labels
+
+
+def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterator[str]:
+    """Yield conflicts with other apps on ports 80 and 443, unless both are host mode."""
+    for holder in holders:
+        shared = [
+            own
+            for own in web_ports(spec)
+            for other in web_ports(holder)
+            if _number(own) == _number(other)
+            and not (is_host_port(own) and is_host_port(other))
+        ]
+        if shared and app_of(holder.labels) != app_of(spec.labels):
+            yield (
+                f"service {short_name(spec)}: service {holder.name} already publishes"
+                f" {ports_text(shared)}. Write `{other_ports_text(shared)}`. Or give both"
+                f" services a domain, {holder.name} first, with `shoal deploy --domain"
+                f" SERVICE={EXAMPLE_DOMAIN}`: the ingress then serves both"
+            )
+
+
+def _number(port: PortConfig) -> tuple[str, int]:
+    return port.protocol or "tcp", port.published_port
+
+
+def _handed_over(view: View, spec: ServiceSpec) -> list[PortConfig]:
+    """Return the web ports that a service stops publishing as it gains a domain."""
+    present = view.service_named(spec.name)
+    if present is None or DOMAIN_LABEL not in spec.labels or web_ports(spec):
+        return []
+    return web_ports(present.spec)

@@ -1,0 +1,108 @@
+"""An app's services as they will be after a deploy, with their current nodes."""
+
+from collections.abc import Mapping, Sequence
+
+import msgspec
+
+from manager.apps.intents.target import Target
+from manager.apps.plan.planner import Action, ServiceStep
+from manager.orchestration.orchestrator.slots import compare_specs, creation_order, name_of
+from manager.orchestration.scheduler.app_nodes import live_tasks
+from manager.orchestration.scheduler.volume_claims import (
+    has_started,
+    is_abandoned,
+    meets_constraints,
+)
+from manager.view import View
+from shoal.model.apps.placement import AppPlacement, PathRule
+from shoal.model.host_paths import host_paths
+from shoal.model.ids import NodeID
+from shoal.model.objects import Service, Task
+from shoal.model.spec.service import ServiceSpec
+
+
+class Member(msgspec.Struct, frozen=True, kw_only=True):
+    """A service being placed.
+
+    Attributes:
+        is_changed: the deploy creates or updates it.
+        is_replaced: all its tasks are replaced.
+        running: the nodes of its current tasks.
+        allowed: the nodes its constraints allow, minus those in `shoal.volumes.abandon`.
+        rules: its stored path rules, by path.
+        must_exist: the paths with `create_host_path: false`.
+    """
+
+    spec: ServiceSpec
+    before: Service | None
+    is_changed: bool
+    is_replaced: bool
+    running: frozenset[NodeID]
+    allowed: frozenset[NodeID]
+    rules: Mapping[str, PathRule]
+    must_exist: frozenset[str]
+
+    @property
+    def name(self) -> str:
+        return self.spec.name
+
+
+def members_of(view: View, target: Target, steps: Sequence[ServiceStep]) -> list[Member]:
+    """Return all services of the app, including those the deploy does not change."""
+    record = view.keyed(AppPlacement, target.app.name)
+    planned = {
+        service.spec.name: ServiceStep(action=Action.KEEP, spec=service.spec, before=service)
+        for service in view.services_of_app(target.app.name)
+    }
+    planned |= {step.spec.name: step for step in steps}
+    return [
+        _member(view, target, step, record.paths.get(name, ()) if record else ())
+        for name, step in sorted(planned.items())
+        if step.action is not Action.REMOVE
+    ]
+
+
+def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathRule]) -> Member:
+    spec, wanted = step.spec, target.app.services.get(step.spec.name)
+    must_exist = wanted.required_paths if wanted is not None else frozenset[str]()
+    if wanted is None or target.restores or target.is_edit:  # specs do not have the setting
+        must_exist |= {rule.path for rule in rules if rule.must_exist}
+    return Member(
+        spec=spec,
+        before=step.before,
+        is_changed=step.action is not Action.KEEP,
+        is_replaced=not staying_tasks(view, step),
+        running=frozenset(t.node_id for t in live_tasks(view, [spec.name]) if t.node_id),
+        allowed=frozenset(
+            node.id
+            for node in view.nodes()
+            if meets_constraints(spec, node)
+            and not is_abandoned(view, spec, node.id, name_of(node))
+        ),
+        rules={rule.path: rule for rule in rules},
+        must_exist=must_exist,
+    )
+
+
+def staying_tasks(view: View, step: ServiceStep) -> list[Task]:
+    """Return the service's tasks that this deploy step leaves running."""
+    if step.before is None or step.action in (Action.REMOVE, Action.RECREATE):
+        return []
+    if not compare_specs(step.before.spec, step.spec)[1]:
+        return []
+    return [
+        task
+        for task in live_tasks(view, [step.spec.name])
+        if task.node_id and (node := view.node(task.node_id))
+        if meets_constraints(step.spec, node)
+    ]
+
+
+def nodes_using(view: View, member: Member, path: str) -> frozenset[NodeID]:
+    """Return the nodes where the service uses a host path, or last used it."""
+    tasks = view.tasks_of_service(member.before.id) if member.before is not None else ()
+    users = [t for t in tasks if has_started(t) and path in host_paths(t.service_spec)]
+    current = [task for task in users if task.wanted and not task.ended]
+    if not current and path not in member.rules:
+        current = list({t.slot: t for t in sorted(users, key=creation_order)}.values())
+    return frozenset(task.node_id for task in current if task.node_id is not None)

@@ -1,0 +1,96 @@
+"""Chooses a node for each group of co-located services."""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from manager.apps.plan.placement.groups import Candidate, Reason
+from manager.apps.plan.placement.room import Room
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.view import View
+from shoal.model.apps.placement import AppPlacement, PathUse
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.states import NodeRole
+
+
+class NodeChoice:
+    """Assigns nodes to groups. `me` is the manager that received the deploy."""
+
+    def __init__(self, view: View, app: str, me: NodeID, room: Room) -> None:
+        self._view = view
+        self._me = me
+        self._room = room
+        self._record = view.keyed(AppPlacement, app)
+        self._chosen = Counter[NodeID]()
+        self._needed = Counter[NodeID]()
+        self._other_apps = Counter[NodeID]()
+        self._other_pins = set[tuple[str, NodeID]]()
+        for other in view.all_keyed(AppPlacement):
+            if other.app != app:
+                self._other_apps.update({group.node_id for group in other.groups})
+                self._other_pins.update(
+                    (rule.path, node)
+                    for rules in other.paths.values()
+                    for rule in rules
+                    if rule.use is PathUse.PINNED
+                    for node in rule.nodes
+                )
+
+    def choose(self, groups: Iterable[Candidate]) -> dict[Candidate, NodeID]:
+        """Return a node per group, placing the most constrained groups first."""
+        ordered = sorted(
+            groups, key=lambda g: (len(g.possible) > 1, not _wants_me(g), not g.needs)
+        )
+        for group in ordered:
+            self._needed.update(group.required)
+        nodes: dict[Candidate, NodeID] = {}
+        for group in ordered:
+            possible = list(filter(None, map(self._view.node, group.possible)))
+            if possible and (group.has_data or group.reasons):
+                nodes[group] = node = self._best(group, possible)
+                self._room.take(group.usage, node)
+                self._chosen[node] += 1 if group.has_data or _wants_me(group) else 0
+        return nodes
+
+    def _best(self, group: Candidate, nodes: list[Node]) -> NodeID:
+        records = (self._record.group_of(m.name) for m in group.members if self._record)
+        stored = [record for record in records if record is not None and record.is_settled]
+        earlier = Counter(record.node_id for record in stored)
+        if group.reasons:
+            earlier.update(node for member in group.members for node in member.running)
+        if Reason.LOOPBACK in group.reasons:
+            group.left = next((r.left for r in stored if r.left in group.required), None)
+        paths = [need for need in group.needs if need.use is not PathUse.PER_NODE]
+        holders = Counter(node for need in paths for node in need.holders)
+        present = Counter(node for need in paths for node in need.present)
+        wants_me = _wants_me(group)
+
+        def rank(node: Node) -> tuple[object, ...]:
+            return (
+                not accepts_new_tasks(node),
+                -holders[node.id],
+                -present[node.id],
+                not (node.id in group.suitable and self._room.fits(group.usage, node.id)),
+                node.id != group.left,
+                -earlier[node.id],
+                -sum((need.path, node.id) in self._other_pins for need in paths),
+                wants_me and node.id != self._me,
+                -self._chosen[node.id],
+                -self._needed[node.id],
+                node.role is NodeRole.MANAGER,
+                self._other_apps[node.id],
+                self._view.totals(node.id).tasks,
+                node.id,
+            )
+
+        return min(nodes, key=rank).id
+
+
+def _wants_me(group: Candidate) -> bool:
+    """Whether to prefer the manager that received the deploy.
+
+    The user's browser, reverse proxy and files are most likely there.
+    """
+    return bool(group.reasons & {Reason.LOOPBACK, Reason.SOCKET}) or any(
+        need.use is PathUse.PINNED and need.present for need in group.needs
+    )

@@ -1,0 +1,177 @@
+"""Classifies each service's host paths, and finds the nodes that each path allows."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.plan.placement.members import Member, nodes_using
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.path_pins import pinned_node
+from manager.orchestration.scheduler.volume_claims import is_abandoned
+from manager.view import View
+from shoal.model.api.host_paths import PathKind, PathState, PathSurvey
+from shoal.model.apps.placement import AppPlacement, PathUse
+from shoal.model.apps.versions import app_of
+from shoal.model.defaults import is_global
+from shoal.model.host_paths import HostPath, host_paths, is_spread, is_within
+from shoal.model.ids import NodeID
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.volumes.data_mounts import is_data_path
+
+Nodes = frozenset[NodeID]
+_DIRECTORIES = (PathKind.DIRECTORY, PathKind.EMPTY_DIRECTORY)
+_NOT_ASKED = PathState(kind=PathKind.UNKNOWN, error="it was not asked")
+
+
+class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
+    """A host path that a service mounts, and what is known about it on each node.
+
+    Attributes:
+        states: the path's state on every node.
+        using: the nodes on which the service already uses it.
+        pin: the node that has the service's data, with its host name.
+        root: the app's topmost writable path that contains or equals this one.
+    """
+
+    member: Member
+    host_path: HostPath
+    states: Mapping[NodeID, PathState]
+    using: Nodes
+    use: PathUse = PathUse.FOUND
+    pin: tuple[NodeID, str] | None = None
+    root: str = ""
+
+    @property
+    def path(self) -> str:
+        return self.host_path.path
+
+    @property
+    def present(self) -> Nodes:
+        return frozenset(node for node, state in self.states.items() if state.exists)
+
+    @property
+    def unknown(self) -> Nodes:
+        return frozenset(
+            n for n, state in self.states.items() if state.kind is PathKind.UNKNOWN
+        )
+
+    @property
+    def on_network(self) -> Nodes:
+        return frozenset(node for node, state in self.states.items() if state.is_on_network)
+
+    @property
+    def holders(self) -> Nodes:
+        """The nodes known to have the path's data."""
+        if self.on_network:
+            return self.on_network & (self.present | self.creatable)
+        rule = self.member.rules.get(self.path)
+        earlier = self.unknown & {*self.using, *(rule.nodes if rule is not None else ())}
+        if rule is not None and rule.use is PathUse.PER_NODE:
+            earlier = frozenset()
+        return earlier | {node for node, state in self.states.items() if state.has_content}
+
+    @property
+    def may_create(self) -> bool:
+        """Whether the path may be created as a directory: not for a file, socket or device."""
+        return not (
+            self.host_path.is_device
+            or self.path in self.member.must_exist
+            or any(s.exists and s.kind not in _DIRECTORIES for s in self.states.values())
+            or self.path.endswith((".sock", ".socket"))
+        )
+
+    @property
+    def creatable(self) -> Nodes:
+        missing = (
+            n for n, s in self.states.items() if s.kind is PathKind.MISSING and not s.error
+        )
+        return frozenset(missing if self.may_create else ())
+
+    @property
+    def required(self) -> Nodes:
+        """The nodes on which the service can run with this path."""
+        if self.pin is not None:
+            return frozenset({self.pin[0]})
+        holders = self.holders
+        if self.use is not PathUse.PER_NODE and holders & self.member.allowed:
+            return holders | (self.using & self.present)
+        return self.present | self.creatable | self.unknown
+
+    @property
+    def is_pinned(self) -> bool:
+        return self.use is PathUse.PINNED
+
+
+def path_needs(view: View, members: Sequence[Member], survey: PathSurvey) -> list[PathNeed]:
+    """Return a `PathNeed` for each service and surveyed path."""
+    needs = [
+        PathNeed(
+            member=member,
+            host_path=host_path,
+            states={n.id: survey[path].get(n.id, _NOT_ASKED) for n in view.nodes()},
+            using=nodes_using(view, member, path),
+        )
+        for member in members
+        for path, host_path in host_paths(member.spec).items()
+        if path in survey
+    ]
+    written = {need.path for need in needs if need.host_path.is_writable and _can_pin(need)}
+    return [_with_use(view, need, written) for need in needs]
+
+
+def _can_pin(need: PathNeed) -> bool:
+    spec, special = need.member.spec, (PathKind.SOCKET, PathKind.DEVICE)
+    return (
+        is_data_path(need.path)
+        and is_on(spec.labels, PIN_VOLUMES, default=True)
+        and not (is_spread(spec) or len(need.using) > 1 or need.host_path.is_device)
+        and not need.on_network
+        and not any(state.kind in special for state in need.states.values())
+    )
+
+
+def _with_use(view: View, need: PathNeed, written: set[str]) -> PathNeed:
+    roots = [path for path in written if is_within(need.path, path)]
+    if roots and _can_pin(need):
+        pin = next(_pins(view, need), None)
+        return replace(need, use=PathUse.PINNED, root=min(roots, key=len), pin=pin)
+    spec, is_writable = need.member.spec, need.host_path.is_writable
+    stored, allowed = need.member.rules.get(need.path), need.member.allowed
+    # Prefer a node with an empty directory only if the user created it.
+    was_created = stored is not None and stored.use is PathUse.PER_NODE
+    is_unused = was_created or is_spread(spec) or not is_data_path(need.path)
+    is_anywhere = (
+        (need.host_path.always_created and (is_spread(spec) or len(need.using) > 1))
+        or (is_writable and not is_on(spec.labels, PIN_VOLUMES, default=True))
+        or (not need.holders & allowed and (is_unused or not need.present & allowed))
+    )
+    if is_global(spec) or (is_anywhere and need.may_create and not need.on_network):
+        return replace(need, use=PathUse.PER_NODE)
+    return need
+
+
+def _pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
+    """Yield (node id, hostname) where the app wrote the path and still has it."""
+    member = need.member
+    for identity, hostname in _earlier_nodes(view, need):
+        state = need.states.get(identity)
+        if state is None and member.before is None:
+            continue  # the service and the node were both removed
+        is_gone = state is not None and state.kind is PathKind.MISSING
+        if not is_gone and not is_abandoned(view, member.spec, identity, hostname):
+            yield identity, hostname
+
+
+def _earlier_nodes(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
+    member = need.member
+    for node in filter(None, map(view.node, need.using)):
+        yield node.id, name_of(node)
+    record = view.keyed(AppPlacement, app_of(member.spec.labels))
+    stored = record.paths.items() if record is not None else ()
+    for service, rules in sorted(stored, key=lambda entry: entry[0] != member.name):
+        for rule in rules:
+            pinned = pinned_node(view, member.spec, rule) if rule.path == need.path else None
+            is_own = service == member.name and member.before is not None
+            if pinned is not None and (is_own or pinned in member.allowed):
+                yield pinned, next(iter(rule.nodes.values()))

@@ -1,0 +1,194 @@
+"""Builds the `AppPlacement` that a deploy writes together with its version."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.intents.target import Target
+from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
+from manager.apps.plan.placement.members import Member, members_of
+from manager.apps.plan.placement.node_choice import NodeChoice
+from manager.apps.plan.placement.notices import group_notices
+from manager.apps.plan.placement.path_needs import PathNeed, path_needs
+from manager.apps.plan.placement.path_rules import PathOutcome, node_names
+from manager.apps.plan.placement.room import Room
+from manager.apps.plan.planner import Action, DeployPlan
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.api.host_paths import PathSurvey
+from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
+from shoal.model.apps.versions import short_name
+from shoal.model.changes import Change, Create, Update
+from shoal.model.errors import InvalidArgument
+from shoal.model.host_paths import api_sockets, host_paths
+from shoal.model.ids import NodeID
+
+_KEPT_PINS = 200
+"""Maximum number of node pins remembered for paths the app no longer mounts."""
+
+
+def has_placement(view: View, target: Target) -> bool:
+    """Whether Shoal's automatic node placement applies to this deploy.
+
+    A `docker stack deploy` stack keeps Swarm's behavior through edits and rollbacks.
+    """
+    record = view.keyed(AppPlacement, target.app.name)
+    is_project = not (target.is_edit or target.restores)
+    return is_project or (record is not None and not record.is_removed)
+
+
+def paths_to_survey(view: View, target: Target, plan: DeployPlan) -> set[str]:
+    members = members_of(view, target, plan.services)
+    return {path for member in members for path in host_paths(member.spec)}
+
+
+def with_placement(
+    view: Tables,
+    target: Target,
+    plan: DeployPlan,
+    survey: PathSurvey,
+    me: NodeID,
+    now: datetime,
+) -> DeployPlan:
+    """Add the app's node placement to a plan; unsurveyed paths keep their rules.
+
+    Raises:
+        InvalidArgument: a changed service could not start with its host paths.
+    """
+    app, room = target.app.name, Room(view, plan.services)
+    members = members_of(view, target, plan.services)
+    needs = path_needs(view, members, survey)
+    grouping = Grouping(view, members, needs, room)
+    nodes = NodeChoice(view, app, me, room).choose(dict.fromkeys(grouping.by_service.values()))
+    refusals, notices, details = list[str](), list[str](), list[str]()
+    rules = defaultdict[str, dict[str, PathRule]](dict)
+
+    def report(member: Member, text: str, lines: list[str]) -> None:
+        lines.append(f"service {short_name(member.spec)}: {text}")
+
+    for member, problem in _conflicts(view, members, needs, grouping):
+        report(member, problem, refusals if _can_refuse(target, member) else notices)
+    for need in needs:
+        member, group = need.member, grouping.by_service.get(need.member.name)
+        possible = group.possible if group is not None else member.allowed
+        outcome = PathOutcome(view, need, nodes.get(group) if group else None, possible)
+        if problem := outcome.refusal:
+            report(member, problem, refusals if _can_refuse(target, member) else notices)
+            continue
+        rule = rules[member.name][need.path] = outcome.rule
+        is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
+        report(member, outcome.line, notices if is_new else details)
+    if refusals:
+        raise InvalidArgument.listing(refusals)
+    for member in members:
+        known = api_sockets(member.before.spec) if member.before is not None else ()
+        for path in dict.fromkeys(api_sockets(member.spec)):
+            report(
+                member,
+                f"{path} becomes Shoal's API socket",
+                details if path in known else notices,
+            )
+    changes = _changes(view, app, _all_rules(view, app, members, rules), _groups(nodes), now)
+    is_news = any(step.action in (Action.CREATE, Action.RECREATE) for step in plan.services)
+    (notices if changes or is_news else details).extend(
+        group_notices(view, members, grouping, nodes)
+    )
+    return replace(
+        plan,
+        placement_changes=changes,
+        version_changes=(*plan.version_changes, *changes),
+        notices=(*plan.notices, *notices),
+        details=(*plan.details, *details),
+    )
+
+
+def _can_refuse(target: Target, member: Member) -> bool:
+    return member.is_changed and not target.restores
+
+
+def _paths_before(member: Member) -> Mapping[str, object]:
+    return host_paths(member.before.spec) if member.before is not None else {}
+
+
+def _is_moved(member: Member, rule: PathRule) -> bool:
+    stored = member.rules.get(rule.path)
+    return stored is None or (stored.use, stored.nodes) != (rule.use, rule.nodes)
+
+
+def _conflicts(
+    view: View, members: Sequence[Member], needs: Sequence[PathNeed], grouping: Grouping
+) -> Iterator[tuple[Member, str]]:
+    """Yield the services whose paths and volumes are on different nodes."""
+    places = defaultdict[str, dict[str, frozenset[NodeID]]](dict)
+    for need in needs:
+        places[need.member.name][need.path] = need.required & need.member.allowed
+    for member in (member for member in members if member.name in places):
+        volumes = grouping.volume_nodes(member) if member.name in grouping.by_service else {}
+        found = places[member.name] | {f"volume {name}": at for name, at in volumes.items()}
+        if all(found.values()) and not frozenset.intersection(*found.values()):
+            where = "; ".join(f"{what} on {node_names(view, at)}" for what, at in found.items())
+            move = ", or move a volume with `shoal volume move`" if volumes else ""
+            yield (
+                member,
+                (
+                    f"no node has all of its mounts ({where}): move a host path to another"
+                    f" node yourself (rsync -a, then rename the original){move}"
+                ),
+            )
+
+
+def _all_rules(
+    view: View, app: str, members: Sequence[Member], new: Mapping[str, Mapping[str, PathRule]]
+) -> dict[str, tuple[PathRule, ...]]:
+    """Merge the `new` path rules with stored ones that may still be needed."""
+    record = view.keyed(AppPlacement, app)
+    in_use = {m.name: {*host_paths(m.spec), *_paths_before(m)} for m in members}
+    merged = {service: dict(rules) for service, rules in new.items()}
+    pinned = {
+        r.path for rules in new.values() for r in rules.values() if r.use is PathUse.PINNED
+    }
+    old_pins = 0
+    for service, rules in record.paths.items() if record is not None else ():
+        for rule in rules:
+            if rule.path not in in_use.get(service, ()):
+                is_spare = rule.use is not PathUse.PINNED or rule.path in pinned
+                if is_spare or (old_pins := old_pins + 1) > _KEPT_PINS:
+                    continue
+            merged.setdefault(service, {}).setdefault(rule.path, rule)
+    return {
+        service: tuple(rule for _, rule in sorted(rules.items()))
+        for service, rules in sorted(merged.items())
+    }
+
+
+def _groups(nodes: Mapping[Candidate, NodeID]) -> tuple[NodeGroup, ...]:
+    groups = (
+        NodeGroup(
+            services=tuple(sorted(member.name for member in group.members)),
+            node_id=node,
+            linked=tuple(sorted(group.linked)),
+            is_settled=group.is_settled,
+            is_preference=group.reasons <= {Reason.NAMESPACE},
+            left=group.left if group.left != node else None,
+        )
+        for group, node in nodes.items()
+    )
+    return tuple(sorted(groups, key=lambda group: group.services))
+
+
+def _changes(
+    view: View,
+    app: str,
+    paths: Mapping[str, tuple[PathRule, ...]],
+    groups: tuple[NodeGroup, ...],
+    now: datetime,
+) -> tuple[Change, ...]:
+    stored = view.keyed(AppPlacement, app)
+    empty = AppPlacement(id=AppPlacement.id_for(app), app=app, created_at=now, planned_at=now)
+    record = replace(stored or empty, paths=paths, groups=groups, is_removed=False)
+    if record == stored:
+        return ()
+    record = replace(record, planned_at=now, updated_at=now)
+    return (Update(record) if stored is not None else Create(record),)

@@ -1,0 +1,423 @@
+"""Simulates a deploy on a draft of the cluster, to find all errors before any write.
+
+The checks are those of the Engine API. Nothing here awaits or writes.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import datetime
+from enum import StrEnum
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import AppService, Dependency
+from manager.apps.intents.target import Target
+from manager.apps.plan.address_planning import (
+    PlannedAddresses,
+    check_addresses_free,
+    plan_addresses,
+    with_stop_first,
+)
+from manager.apps.plan.name_clashes import name_clash_notices
+from manager.apps.plan.network_sizes import growth_changes
+from manager.apps.records import versions
+from manager.apps.specs.readiness import PAUSED, readiness_of, update_state
+from manager.apps.specs.service_specs import (
+    resolved,
+    with_force_update,
+    with_shared_volumes,
+    with_update_defaults,
+)
+from manager.apps.specs.shared_objects import network_changes, payload_changes
+from manager.apps.volumes.bind_volumes import record_changes
+from manager.control.secrets_and_configs import new_config, new_secret
+from manager.control.services import ServiceUpdate, changed_service, new_service
+from manager.orchestration.orchestrator.slots import compare_specs
+from manager.store.commit import fold
+from manager.store.draft import Draft
+from manager.store.encryption import Sealer
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.apps.one_shot import keeping_one_shot
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.versions import (
+    EDIT,
+    SHOAL_DEPLOY,
+    AppVersion,
+    VersionState,
+    app_of,
+    short_name,
+)
+from shoal.model.autoscaling.settings import SCALE_KEY
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.defaults import is_job, job_schedule, mode_of
+from shoal.model.endpoint_options import has_fixed_address
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
+from shoal.model.objects import Service
+from shoal.model.sidecars import is_sidecar, owner_names
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec_differences import differing_services
+from shoal.model.validate.autoscaling import SCALE_FIELD
+from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
+from shoal.model.validate.spec_errors import plain_sentence
+from shoal.model.volumes.data_mounts import Storage, data_mounts
+
+
+class Action(StrEnum):
+    """A planned action on an object. A service is recreated if its mode changes."""
+
+    CREATE = "create"
+    UPDATE = "update"
+    RECREATE = "recreate"
+    REMOVE = "remove"
+    KEEP = "keep"
+
+
+class ObjectStep(msgspec.Struct, frozen=True):
+    """The changes of one network, secret or config."""
+
+    kind: str
+    name: str
+    changes: tuple[Change, ...]
+
+    @property
+    def action(self) -> Action:
+        if not self.changes:
+            return Action.KEEP
+        return Action.CREATE if isinstance(self.changes[0], Create) else Action.UPDATE
+
+
+class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
+    """The planned action on one service; `before` is the service at planning time."""
+
+    action: Action
+    spec: ServiceSpec
+    before: Service | None
+    depends_on: tuple[Dependency, ...] = ()
+    credentials: str = ""
+
+    @property
+    def replaces_tasks(self) -> bool:
+        return self.before is not None and not compare_specs(self.before.spec, self.spec)[0]
+
+    @property
+    def spec_change(self) -> tuple[ServiceSpec | None, ServiceSpec | None]:
+        """The spec before and after the step; None if the service does not exist."""
+        before = self.before.spec if self.before is not None else None
+        return before, self.spec if self.action is not Action.REMOVE else None
+
+    @property
+    def new_storage(self) -> list[Storage]:
+        """The named volumes and host paths that the service newly writes to."""
+        old = data_mounts(self.before.spec).values() if self.before is not None else ()
+        new = dict.fromkeys(data_mounts(self.spec).values())
+        return [storage for storage in new if storage not in old]
+
+
+class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """A validated deploy plan.
+
+    Attributes:
+        version: the app's newest version once `version_changes` are written.
+        is_last_version: the services will match `version`; if false, an earlier one keeps
+            running.
+        all_changes: the combined changes to networks, secrets, configs and services.
+        extended_networks: the networks that get an additional subnet.
+        notices: notices from planning, in addition to those from the Compose file.
+        details: notices that only a dry run shows.
+        placement_changes: the part of `version_changes` that the scheduler reads.
+        held: the services whose canaries wait for `shoal promote`.
+    """
+
+    objects: tuple[ObjectStep, ...]
+    services: tuple[ServiceStep, ...]
+    version: AppVersion
+    is_last_version: bool
+    version_changes: tuple[Change, ...]
+    all_changes: tuple[Change, ...]
+    extended_networks: tuple[str, ...] = ()
+    notices: tuple[str, ...] = ()
+    details: tuple[str, ...] = ()
+    placement_changes: tuple[Change, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()
+    held: frozenset[str] = frozenset()
+
+
+def service_change(
+    view: View, spec: ServiceSpec, now: datetime, ids: IdSource
+) -> Service | None:
+    """Return the service to store; None if it is unchanged and not paused."""
+    present = view.service_named(spec.name)
+    if present is None:
+        return new_service(view, spec, ServiceID(ids.new()), now)
+    _check_owner(present, spec)
+    if present.spec == spec and update_state(present) not in PAUSED:
+        return None
+    return changed_service(
+        view, present, ServiceUpdate(spec=spec, version=present.version), now
+    )
+
+
+def _check_owner(present: Service, spec: ServiceSpec) -> None:
+    if (owner := app_of(present.spec.labels)) != app_of(spec.labels):
+        whose = f"app {owner}" if owner else "no app"
+        raise InvalidArgument(
+            f"a service {spec.name} exists and belongs to {whose}; remove or rename it"
+        )
+
+
+class Planner:
+    """Builds the plan of one deploy."""
+
+    def __init__(
+        self, view: Tables, target: Target, sealer: Sealer, now: datetime, ids: IdSource
+    ) -> None:
+        self._view = view
+        self._draft = Draft(view)
+        self._target = target
+        self._sealer = sealer
+        self._now = now
+        self._ids = ids
+        self._changes: list[Change] = []
+        self._objects: list[ObjectStep] = []
+        self._steps: dict[str, ServiceStep] = {}
+        self._refusals: list[str] = []
+        self._addresses = PlannedAddresses()
+
+    def plan(self) -> DeployPlan:
+        """Return the plan. Raises `InvalidArgument` with a line for each error."""
+        for stage in (
+            self._plan_objects,
+            self._plan_addresses,
+            self._plan_services,
+            self._check_addresses,
+            self._check_orphans,
+        ):
+            stage()
+            if self._refusals:
+                raise InvalidArgument.listing(self._refusals)
+        grown = self._plan_network_sizes()
+        all_changes, self._changes = fold(self._changes), []
+        self._plan_version()
+        self._plan_bind_record()
+        last = versions.stored_versions(self._draft, self._target.app.name)[-1]
+        return DeployPlan(
+            objects=tuple(self._objects),
+            services=tuple(self._steps.values()),
+            version=last,
+            is_last_version=last.services == versions.current_specs(self._draft, last.app),
+            version_changes=fold([*self._addresses.changes, *self._changes]),
+            all_changes=all_changes,
+            extended_networks=grown,
+            notices=(*self._addresses.notices, *name_clash_notices(self._draft, last.app)),
+        )
+
+    def _apply(self, *changes: Change) -> None:
+        self._draft.apply(changes)
+        self._changes.extend(changes)
+
+    @contextmanager
+    def _checking(self, kind: str, name: str) -> Iterator[None]:
+        try:
+            yield
+        except ClusterError as error:
+            said = f"{kind} {self._target.app.name}_{name}: "
+            sentence = plain_sentence(error).replace(f"{SCALE_FIELD}:", f"{SCALE_KEY}:")
+            self._refusals.append(f"{kind} {name}: {sentence.removeprefix(said)}")
+
+    def _plan_objects(self) -> None:
+        app, draft, now = self._target.app, self._draft, self._now
+        for network in app.networks:
+            with self._checking("network", network.name):
+                self._add(
+                    "network", network.name, network_changes(draft, network, now, self._ids)
+                )
+        for spec in app.secrets:
+            with self._checking("secret", spec.name):
+                check_spec(spec, "secret", SECRET_BYTES)
+                secret = new_secret(self._sealer, spec, SecretID(self._ids.new()), now)
+                self._add("secret", spec.name, payload_changes(draft, secret, self._sealer))
+        for spec in app.configs:
+            with self._checking("config", spec.name):
+                check_spec(spec, "config", CONFIG_BYTES)
+                config = new_config(spec, ConfigID(self._ids.new()), now)
+                self._add("config", spec.name, payload_changes(draft, config, self._sealer))
+
+    def _add(self, kind: str, name: str, changes: tuple[Change, ...]) -> None:
+        self._apply(*changes)
+        self._objects.append(ObjectStep(kind, name, changes))
+
+    def _plan_addresses(self) -> None:
+        self._addresses = plan_addresses(self._draft, self._target, self._now)
+        self._apply(*self._addresses.changes)
+
+    def _check_addresses(self) -> None:
+        # A service with dependencies might be waiting for the one that needs its IP address.
+        releasing = [
+            name
+            for name, step in self._steps.items()
+            if step.replaces_tasks and has_fixed_address(step.spec) and not step.depends_on
+        ]
+        for step in self._steps.values():
+            with self._checking("service", short_name(step.spec)):
+                check_addresses_free(self._draft, step.spec, step.spec_change[0], releasing)
+
+    def _plan_services(self) -> None:
+        for name in self._target.removed:
+            if (orphan := self._view.service_named(name)) is not None:
+                self._apply(Delete(orphan))
+                self._steps[name] = ServiceStep(
+                    action=Action.REMOVE, spec=orphan.spec, before=orphan
+                )
+        waiting = list(self._target.app.services.values())
+        while waiting:  # a service may need a port that a later one releases
+            self._refusals.clear()
+            for service in waiting:
+                with self._checking("service", short_name(service.spec)):
+                    self._steps[service.spec.name] = self._plan_service(service)
+            if len(self._refusals) == len(waiting):
+                return
+            waiting = [pending for pending in waiting if pending.spec.name not in self._steps]
+
+    def _plan_service(self, service: AppService) -> ServiceStep:
+        before = self._view.service_named(service.spec.name)
+        spec = resolved(self._draft, service.spec, before)
+        action = Action.CREATE
+        if before is not None:
+            _check_owner(before, spec)
+            if not (self._target.restores or self._target.is_edit):
+                spec = keeping_one_shot(spec, before.spec)
+            spec = with_force_update(spec, self._force_update(service, spec, before))
+            action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
+            if action is Action.RECREATE:
+                self._apply(Delete(before))
+        if not (self._target.restores or self._target.is_edit):
+            spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
+            if service.spec.update_config is None:
+                spec = with_stop_first(spec, self._addresses.full_networks)
+        after = service_change(self._draft, spec, self._now, self._ids)
+        if after is not None:
+            self._apply(Update(after) if action is Action.UPDATE else Create(after))
+        return ServiceStep(
+            action=action if after is not None else Action.KEEP,
+            spec=spec,
+            before=before,
+            depends_on=service.depends_on,
+            credentials=self._target.credentials.get(spec.name, ""),
+        )
+
+    def _plan_network_sizes(self) -> tuple[str, ...]:
+        """Plan growth of undersized networks; return the existing ones that grow."""
+        extended = []
+        steps = {(step.kind, step.name): step for step in self._objects}
+        for network, changes in list(
+            growth_changes(self._draft, self._target.app.name, self._now)
+        ):
+            self._apply(*changes)
+            key = ("network", network.name)
+            earlier = steps[key].changes if key in steps else ()
+            steps[key] = ObjectStep(*key, fold([*earlier, *changes]))
+            extended += [network.name] if network.allocated else []
+        self._objects = list(steps.values())
+        return tuple(extended)
+
+    def _check_orphans(self) -> None:
+        """Refuse to start a renamed service on data that the old service still writes."""
+        writers = {
+            storage: orphan.spec.name
+            for orphan in filter(None, map(self._view.service_named, self._target.orphans))
+            if not is_job(orphan.spec) or not readiness_of(self._view, orphan).is_ready
+            for storage in data_mounts(orphan.spec).values()
+            if ".Service." not in storage.source
+        }
+        self._refusals += [
+            f"service {short_name(step.spec)}: {storage.description} is in use by"
+            f" {writers[storage]}, which the project no longer has. Two services that write the"
+            " same files corrupt a database: deploy with --remove-orphans to remove the old one"
+            " first (the data stays), or add it to the project"
+            for step in self._steps.values()
+            for storage in step.new_storage
+            if storage in writers
+        ]
+
+    def _force_update(self, service: AppService, spec: ServiceSpec, before: Service) -> int:
+        """Return the `force_update` counter, incremented if unchanged tasks must restart."""
+        count = before.spec.task_template.force_update
+        if not compare_specs(before.spec, with_force_update(spec, count))[0]:
+            return count
+        followed = {wait.service for wait in service.depends_on if wait.restart}
+        if is_sidecar(spec) and not readiness_of(self._view, before).completed:
+            followed -= set(owner_names(spec))  # running tasks follow their owners anyway
+        if (
+            spec.name in self._target.forced
+            or any(map(self._gets_new_tasks, followed))
+            or (not job_schedule(spec) and readiness_of(self._view, before).given_up)
+        ):
+            return count + 1
+        for last in versions.stored_versions(self._view, self._target.app.name)[-1:]:
+            if last.state is VersionState.UNFINISHED and spec.name in last.services:
+                # An interrupted deploy left this restart pending.
+                return max(count, last.services[spec.name].task_template.force_update)
+        return count
+
+    def _gets_new_tasks(self, name: str) -> bool:
+        """Whether the plan replaces the tasks of a service or of its namespace owners."""
+        step = self._steps.get(name)
+        owners = owner_names(step.spec) if step is not None else ()
+        return (step is not None and step.replaces_tasks) or any(
+            map(self._gets_new_tasks, owners)
+        )
+
+    def _plan_version(self) -> None:
+        """Plan a new app version if needed, and close any unfinished versions."""
+        app, draft = self._target.app.name, self._draft
+        if (unstored := versions.unstored_version(self._view, app)) is not None:
+            self._apply(*versions.adding(draft, unstored))
+        stored, version = versions.stored_versions(draft, app), self._new_version()
+        unfinished = [earlier for earlier in stored if earlier.state is VersionState.UNFINISHED]
+        is_same = all(step.action is Action.KEEP for step in self._steps.values())
+        if stored and stored[-1].services == version.services:
+            if not is_same and stored[-1].state is VersionState.FAILED:
+                again = replace(stored[-1], state=VersionState.UNFINISHED, updated_at=self._now)
+                self._apply(Update(again))
+        elif unfinished or not is_same or not versions.current_number(self._view, app):
+            self._apply(*(Update(self._closed(earlier)) for earlier in unfinished))
+            self._apply(*versions.adding(draft, version))
+
+    def _plan_bind_record(self) -> None:
+        app, binds = self._target.app.name, self._target.binds
+        self._apply(
+            *record_changes(self._draft, app, binds.volumes, binds.admin_images, self._now)
+        )
+
+    def _closed(self, version: AppVersion) -> AppVersion:
+        """Return an unfinished version with its outcome, or marked as superseded."""
+        version = versions.inferred(self._view, version)
+        if version.state is VersionState.UNFINISHED:
+            return replace(version, state=VersionState.SUPERSEDED)
+        return version
+
+    def _new_version(self) -> AppVersion:
+        restores = self._target.restores
+        source = self._target.source or (EDIT if self._target.is_edit else SHOAL_DEPLOY)
+        source = f"rollback to {restores}" if restores else source
+        version = versions.next_version(self._draft, self._target.app.name, source, self._now)
+        before = versions.current_specs(self._view, version.app)
+        waits = dict(version.depends_on) | {
+            name: {
+                dependency.service: dependency.condition.value
+                for dependency in step.depends_on
+                if dependency.required or restores
+            }
+            for name, step in self._steps.items()
+            if name not in self._target.reseeded and not self._target.keeps_order
+        }
+        return replace(
+            version,
+            state=VersionState.UNFINISHED,
+            restores=restores,
+            changes=tuple(differing_services(before, version.services)),
+            depends_on={name: others for name, others in waits.items() if others},
+        )

@@ -1,0 +1,108 @@
+"""Previews the effect of a new service spec, and the Engine API request that applies it."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from difflib import unified_diff
+
+import msgspec
+
+from manager.apps.files.value_masks import ValueMasks
+from manager.apps.plan.dry_run import service_forecast
+from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.specs.service_risks import service_risks
+from manager.apps.specs.service_specs import named, resolved
+from manager.control.services import ServiceUpdate, changed_service
+from manager.ingress.traefik_service import proxy_service
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.api.problems import Request
+from shoal.model.api.services import Preview
+from shoal.model.api.shoal_routes import SERVICE_VERIFY
+from shoal.model.apps.versions import short_name
+from shoal.model.changes import Update
+from shoal.model.defaults import image_registry
+from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.ids import IdSource
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.validate.spec_errors import plain_sentence
+
+
+def difference(
+    old: Iterable[ServiceSpec], new: Iterable[ServiceSpec], masks: ValueMasks
+) -> tuple[str, ...]:
+    """Return the diff of the Compose files generated from the specs."""
+    return text_difference({"": masks.text(old)}, {"": masks.text(new)})
+
+
+def text_difference(old: Mapping[str, str], new: Mapping[str, str]) -> tuple[str, ...]:
+    """Return a unified diff of files by name; with several, each hunk names its file."""
+    return tuple(
+        f"{line} {name}" if line.startswith("@") and len(old) > 1 else line
+        for name, text in old.items()
+        for line in _hunks(text, new[name])
+    )
+
+
+def _hunks(old: str, new: str) -> list[str]:
+    """Return a unified diff without its two lines of file names."""
+    return list(unified_diff(old.splitlines(), new.splitlines(), lineterm=""))[2:]
+
+
+def preview(
+    today: Tables,
+    before: Service,
+    spec: ServiceSpec,
+    now: datetime,
+    ids: IdSource,
+    masks: ValueMasks,
+) -> Preview:
+    """Validate and simulate the spec on a copy of the cluster state."""
+    try:
+        update = ServiceUpdate(spec=resolved(today, spec, before), version=before.version)
+        after = changed_service(today, before, update, now)
+    except ClusterError as error:
+        raise InvalidArgument(
+            f"services.{short_name(spec)}: {plain_sentence(error)}"
+        ) from error
+    if after.spec == before.spec:
+        return Preview(difference=(), changes=(), notices=(), requests=())
+    step = ServiceStep(action=Action.UPDATE, spec=after.spec, before=before)
+    path = f"/services/{before.id}/update?version={before.version}"
+    return Preview(
+        difference=difference(named(today, [before.spec]), named(today, [after.spec]), masks),
+        changes=service_forecast(today, [step], [Update(after)], now, ids),
+        notices=tuple(_login_notices(before, after.spec)),
+        requests=(Request(path=path, body=msgspec.to_builtins(after.spec)),),
+        verify=Request(path=SERVICE_VERIFY.path(id=before.id)),
+        risks=tuple(service_risks(today, before, after.spec)),
+    )
+
+
+def ingress_notices(view: View, specs: Iterable[ServiceSpec]) -> Iterator[str]:
+    """Yield a notice if the specs have domains while the ingress is off."""
+    if proxy_service(view) is not None or all(
+        DOMAIN_LABEL not in spec.labels for spec in specs
+    ):
+        return
+    if view.keyed(IngressSettings, SETTINGS) is not None:
+        yield (
+            "The ingress was turned off: domains are unreachable until an admin turns it on."
+        )
+    else:
+        yield (
+            "The first domain turns the ingress on, if you are an admin. It uses ports 80"
+            " and 443 on every node."
+        )
+
+
+def _login_notices(before: Service, spec: ServiceSpec) -> Iterator[str]:
+    """Warn if the stored login is for another registry than the new image's."""
+    registry = image_registry(spec)
+    if before.registry_auth and image_registry(before.spec) != registry:
+        yield (
+            f"services.{short_name(spec)}.image: the service's stored registry login is not"
+            f" for {registry}; `docker service update --with-registry-auth` replaces it"
+        )

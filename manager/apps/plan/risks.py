@@ -1,0 +1,158 @@
+"""Finds the risky changes of a planned deploy, edit or rollback. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from manager.apps.intents.target import Target
+from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.records.manual_edits import edits_of, undone_edits
+from manager.apps.specs.service_risks import adopted_paths, service_risks
+from manager.apps.volumes.bind_mounts import with_mounts
+from manager.view import View
+from shoal.model.apps.names import built_image_name, service_key
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.defaults import image_of, is_job, mounts_in
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.data_mounts import Storage, data_mounts
+
+
+def deploy_risks(
+    view: View, target: Target, steps: Sequence[ServiceStep]
+) -> tuple[RiskyChange, ...]:
+    """Return the risks of the steps; `view` is the cluster before them."""
+    changing = [step for step in steps if step.action is not Action.KEEP]
+    risks = list(_other_project(target)) if changing or target.is_unbuilt else []
+    risks += target.binds.risks
+    writers = _writers_outside(view, target.app.name)
+    for step in changing:
+        risks += _undone_edits(view, target, step)
+        old = step.before and _without_volumes(step.before, target.binds.released)
+        mounts = data_mounts(old.spec, adopted_paths(view, old)) if old is not None else {}
+        if step.action is Action.REMOVE:
+            risks += _removal(step.spec, mounts, steps)
+            continue
+        risks += _shared_with_others(step, writers)
+        if old is not None:
+            risks += service_risks(view, old, step.spec)
+            risks += _image_change(target, old.spec, step.spec, mounts)
+    return tuple(risks)
+
+
+def _without_volumes(service: Service, volumes: frozenset[str]) -> Service:
+    if not volumes:
+        return service
+    mounts = (mount for mount in mounts_in(service.spec) if mount.source not in volumes)
+    return replace(service, spec=with_mounts(service.spec, mounts))
+
+
+def _other_project(target: Target) -> Iterator[RiskyChange]:
+    new, old = target.origin, target.previous_origin
+    if new is not None and old is not None and not new.is_same_project(old):
+        yield RiskyChange(
+            kind=RiskKind.OTHER_PROJECT,
+            service="",
+            message=(
+                f"app {target.app.name} was last deployed from {old.description}, and this"
+                f" project is in {new.description}. It replaces that app's services and takes"
+                " over its volumes. If it is a different project, give it its own name with"
+                " --name"
+            ),
+        )
+
+
+def _undone_edits(view: View, target: Target, step: ServiceStep) -> Iterator[RiskyChange]:
+    if target.is_edit:
+        return
+    action = "rollback" if target.restores else "deploy"
+    advice = "" if target.restores else ". To keep it, make the same change in the project"
+    for edit in undone_edits(edits_of(view, target.app.name), step.spec_change):
+        text = f"this {action} undoes an edit: {edit}{advice}"
+        yield service_risk(RiskKind.EDIT_UNDONE, step.spec, text)
+
+
+def _image_change(
+    target: Target, before: ServiceSpec, after: ServiceSpec, mounts: Mapping[str, Storage]
+) -> Iterator[RiskyChange]:
+    """Warn when existing data would be opened by an older or implicitly updated image."""
+    storage = next(iter(mounts.values()), None)
+    old, new = image_of(before), image_of(after)
+    if storage is None or old == new:
+        return
+    (old_tag, _, old_digest), (new_tag, _, new_digest) = old.partition("@"), new.partition("@")
+    if target.restores:
+        built = built_image_name(target.app.name, short_name(after))
+        is_built = old_tag == new_tag and service_key(new_tag) == f"{service_key(built)}:latest"
+        if not is_built:
+            text = (
+                f"it goes back from image {_short(old)} to {_short(new)}, which may not be able"
+                f" to read the current data in {storage.description}. Back up the data first"
+            )
+            yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
+    elif (
+        after.name in target.resolved_tags and old_tag == new_tag and old_digest and new_digest
+    ):
+        hold = "set pull_policy: missing"
+        if target.app.services[after.name].pull_policy in ("missing", "never"):
+            hold = f"set image: {old}"
+        text = (
+            f"the tag {new_tag} now points to a different image, which may upgrade the data in"
+            f" {storage.description} for good. To keep the running image, {hold}"
+        )
+        yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
+
+
+def _short(image: str) -> str:
+    name, separator, digest = image.partition("sha256:")
+    return name + separator + digest[:12]
+
+
+def _removal(
+    spec: ServiceSpec, mounts: Mapping[str, Storage], steps: Sequence[ServiceStep]
+) -> Iterator[RiskyChange]:
+    """Warn if removing a service leaves data that no other service mounts there."""
+    if is_job(spec) or not mounts:
+        return
+    staying = {
+        mount
+        for step in steps
+        if step.action is not Action.REMOVE
+        for mount in data_mounts(step.spec).items()
+    }
+    for path, storage in mounts.items():
+        if not storage.source:
+            text = f"it is removed, with the data of its anonymous volume at {path}"
+        elif (path, storage) not in staying:
+            text = (
+                f"it is removed. Its data stays in {storage.description}, which no service of"
+                f" this deploy mounts at {path}"
+            )
+        else:
+            continue
+        yield service_risk(RiskKind.VOLUME_DETACHED, spec, text)
+
+
+def _writers_outside(view: View, app: str) -> dict[Storage, str]:
+    """Return the named volumes that services outside this app write to."""
+    return {
+        storage: service.spec.name
+        for service in view.services()
+        if app_of(service.spec.labels) != app
+        for storage in data_mounts(service.spec).values()
+        if storage.type == "volume" and "{{" not in storage.source
+    }
+
+
+def _shared_with_others(
+    step: ServiceStep, writers: dict[Storage, str]
+) -> Iterator[RiskyChange]:
+    for storage in step.new_storage:
+        if storage in writers:
+            text = (
+                f"it will write to {storage.description}, which service {writers[storage]}"
+                " outside this app writes to as well. That corrupts a database: use another"
+                " volume, or mount it read-only"
+            )
+            yield service_risk(RiskKind.VOLUME_SHARED, step.spec, text)

@@ -1,0 +1,35 @@
+"""Tells what a deploy, rollback or edit does to stopped services. Pure."""
+
+from collections.abc import Iterator
+
+from manager.apps.intents.target import Target
+from manager.apps.plan.planner import Action, DeployPlan
+from manager.view import View, is_stopped
+from shoal.model.apps.versions import short_name
+from shoal.model.formats.wording import first_names
+
+_NAMED = 5
+
+
+def stopped_in(view: View, plan: DeployPlan) -> list[str]:
+    """Return the stopped services that the plan writes or keeps."""
+    return sorted(
+        short_name(step.spec)
+        for step in plan.services
+        if step.action is not Action.REMOVE and step.before and is_stopped(view, step.before)
+    )
+
+
+def stop_notices(view: View, target: Target, plan: DeployPlan) -> Iterator[str]:
+    """Yield which stopped services start, and which stay stopped. An edit starts none."""
+    app, planned = target.app.name, stopped_in(view, plan)
+    if planned and not target.is_edit:
+        action = "rollback" if target.restores else "deploy"
+        yield f"this {action} starts what was stopped: {first_names(planned, _NAMED)}"
+    staying = planned
+    if not target.is_edit:
+        written = {step.spec.name for step in plan.services}
+        others = (s for s in view.services_of_app(app) if s.spec.name not in written)
+        staying = sorted(short_name(s.spec) for s in others if is_stopped(view, s))
+    if staying:
+        yield f"stopped until `shoal app start {app}`: {first_names(staying, _NAMED)}"

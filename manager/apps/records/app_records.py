@@ -1,0 +1,93 @@
+"""Records where an app was deployed from, and manual edits to its services.
+
+They are only used for later warnings, so a failed write is logged and does not fail the
+request.
+"""
+
+from collections.abc import Callable, Collection, Iterable
+
+import structlog
+from msgspec.structs import replace
+
+from manager.apps.records.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
+from manager.control.operations import Operations
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import current_caller
+from shoal.model.apps.records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
+from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.errors import ClusterError
+
+_log = structlog.get_logger(__name__)
+
+
+class AppRecords:
+    """Stores one app's origin and manual edits."""
+
+    def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._app = app
+
+    async def set_origin(self, origin: ProjectOrigin) -> None:
+        def decide() -> Change | None:
+            stored, now = self._memory.keyed(AppOrigin, self._app), self._clock.now()
+            if stored is None:
+                identity = AppOrigin.id_for(self._app)
+                return Create(
+                    AppOrigin(id=identity, created_at=now, updated_at=now, origin=origin)
+                )
+            if stored.origin == origin:
+                return None
+            return Update(replace(stored, origin=origin, updated_at=now))
+
+        await self._write(decide)
+
+    async def record_edits(self, changes: Collection[SpecChange]) -> None:
+        """Record that the caller changed services outside the project's files."""
+
+        def decide() -> Change | None:
+            edits = edits_of(self._memory, self._app)
+            for change in changes:
+                edits = with_edit(edits, change, current_caller(), self._clock.now())
+            return self._edits_change(edits)
+
+        await self._write(decide)
+
+    async def forget_edits(self, services: Collection[str], unscaled: Collection[str]) -> None:
+        """Forget the edits of services that match the project again.
+
+        Manual scaling is kept for `unscaled` services, whose Compose file sets no replicas.
+        """
+        if not edits_of(self._memory, self._app):
+            return
+
+        def decide() -> Change | None:
+            return self._edits_change(
+                edit
+                for edit in edits_of(self._memory, self._app)
+                if edit.service not in services
+                or (edit.setting == REPLICAS and edit.service in unscaled)
+            )
+
+        await self._write(decide)
+
+    def _edits_change(self, wanted: Iterable[ManualEdit]) -> Change | None:
+        stored, now = self._memory.keyed(AppEdits, self._app), self._clock.now()
+        if (edits := tuple(wanted)) == edits_of(self._memory, self._app):
+            return None
+        if stored is None:
+            identity = AppEdits.id_for(self._app)
+            return Create(AppEdits(id=identity, created_at=now, updated_at=now, edits=edits))
+        return Update(replace(stored, edits=edits, updated_at=now)) if edits else Delete(stored)
+
+    async def _write(self, decide: Callable[[], Change | None]) -> None:
+        def group() -> tuple[Group, None]:
+            change = decide()
+            return Group((change,) if change else (), f"record of app {self._app}"), None
+
+        try:
+            await uninterrupted(self._operations.writer.write(group))
+        except ClusterError as error:
+            _log.warning("failed to store app record", app=self._app, reason=str(error))

@@ -1,0 +1,159 @@
+"""Tracks settings that users change outside the project's files. Pure.
+
+A deploy makes services match the files, so it would silently undo these edits.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+from hashlib import sha256
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.specs.service_specs import without_platforms
+from manager.view import View
+from shoal.model.apps.domains import own_routes
+from shoal.model.apps.records import AppEdits, ManualEdit
+from shoal.model.audit import Caller
+from shoal.model.autoscaling.settings import MANUAL_LABEL, active_scale_settings
+from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
+from shoal.model.spec_differences import named_fields
+from shoal.model.stack_labels import IMAGE_LABEL
+
+MAX_EDITS = 300
+"""Maximum number of edits stored per app; older ones are dropped."""
+REPLICAS = "replicas"
+EXISTENCE = "service"
+"""The pseudo-setting used to record that a service was added or removed."""
+_DOMAIN = "domain"
+_BY_ITEM = (REPLICAS, "environment", "labels", "secrets", "configs")
+_NO_SETTINGS = ("name", "restart")
+_MAX_SETTING_LENGTH = 100
+
+SpecChange = tuple[ServiceSpec | None, ServiceSpec | None]
+"""A service before and after a change; None if it does not exist."""
+
+
+def edits_of(view: View, app: str) -> tuple[ManualEdit, ...]:
+    stored = view.keyed(AppEdits, app)
+    return stored.edits if stored is not None else ()
+
+
+def with_edit(
+    edits: Iterable[ManualEdit], change: SpecChange, caller: Caller, now: datetime
+) -> tuple[ManualEdit, ...]:
+    """Return `edits` plus an entry for each setting that `change` modifies.
+
+    Edits in effect before the change are kept, because the update may be rolled back.
+    """
+    before, after = change
+    spec = before or after
+    if spec is None:
+        return tuple(edits)
+    old, new = _digests(before), _digests(after)
+    kept = [edit for edit in edits if edit.service != spec.name or _is_in_effect(edit, old)]
+    originals = {edit.setting: edit.original for edit in kept if edit.service == spec.name}
+    for setting in sorted(old | new) if before and after else (EXISTENCE,):
+        previous, value = old.get(setting, ""), new.get(setting, "")
+        original = originals.get(setting, previous)
+        if value not in (previous, original):
+            kept.append(
+                ManualEdit(
+                    service=spec.name,
+                    setting=setting,
+                    value=value,
+                    original=original,
+                    author=caller.name,
+                    via=caller.via,
+                    time=now,
+                )
+            )
+    return tuple(kept[-MAX_EDITS:])
+
+
+def undone_edits(edits: Iterable[ManualEdit], change: SpecChange) -> Iterator[str]:
+    """Describe each active edit of the service that the change would undo."""
+    before, after = change
+    spec = before or after
+    own = [edit for edit in edits if spec is not None and edit.service == spec.name]
+    if not own:
+        return
+    old, new = _digests(before), _digests(after)
+    for edit in own:
+        if after is None and edit.setting != EXISTENCE:
+            continue
+        if _is_in_effect(edit, old) and not _is_in_effect(edit, new):
+            where = "in the dashboard" if edit.via == "dashboard" else "through the API"
+            when = f"{edit.time:%Y-%m-%d %H:%M} UTC"
+            yield f"{_subject(edit, before)} by {edit.author} {where} on {when}"
+
+
+def _subject(edit: ManualEdit, spec: ServiceSpec | None) -> str:
+    """Describe an edit, including its value only if that cannot be secret."""
+    if spec is None or edit.setting == EXISTENCE:
+        return "the service, " + ("added" if edit.value else "removed")
+    if not edit.value:
+        return f"{edit.setting}, removed"
+    if edit.setting == REPLICAS and mode_of(spec) is Mode.REPLICATED:
+        return f"replicas, scaled to {replicas_of(spec)}"
+    if edit.setting == _DOMAIN:
+        return f"domain {spec.labels[DOMAIN_LABEL]}, set"
+    return f"{edit.setting}, set"
+
+
+def _is_in_effect(edit: ManualEdit, digests: Mapping[str, str]) -> bool:
+    return digests.get(edit.setting, "") == edit.value
+
+
+def _digests(spec: ServiceSpec | None) -> dict[str, str]:
+    if spec is None:
+        return {}
+    return {
+        setting[:_MAX_SETTING_LENGTH]: sha256(
+            msgspec.json.encode(value, order="deterministic")
+        ).hexdigest()[:16]
+        for setting, value in _settings(spec)
+    }
+
+
+def _settings(spec: ServiceSpec) -> Iterator[tuple[str, object]]:
+    yield EXISTENCE, spec.name
+    if mode_of(spec) is Mode.REPLICATED and active_scale_settings(spec) is None:
+        yield REPLICAS, replicas_of(spec)
+    for name, text in spec.labels.items():
+        if name == DOMAIN_LABEL and ADDED_DOMAINS in spec.labels:
+            if own := own_routes(spec.labels):
+                yield _DOMAIN, ",".join(route.text for route in own)
+        elif name not in (IMAGE_LABEL, DOMAIN_FROM_FLAG, ADDED_DOMAINS, MANUAL_LABEL):
+            yield _DOMAIN if name == DOMAIN_LABEL else f"label {name}", text
+    yield from _container_items(spec.task_template.container_spec or ContainerSpec())
+    for word, value in named_fields(replace(without_platforms(spec), networks=())):
+        if word in (*_BY_ITEM, *_NO_SETTINGS):
+            continue
+        if pruned := _without_empty(msgspec.to_builtins(value)):
+            yield word, pruned
+
+
+def _container_items(container: ContainerSpec) -> Iterator[tuple[str, str]]:
+    for variable in container.env:
+        yield f"variable {variable.partition('=')[0]}", variable
+    for name, text in container.labels.items():
+        yield f"container label {name}", text
+    for secret in container.secrets:
+        name = secret.file.name if secret.file else secret.secret_name
+        yield f"secret {name}", secret.secret_id
+    for config in container.configs:
+        name = config.file.name if config.file else config.config_name
+        yield f"config {name}", config.config_id
+
+
+def _without_empty(value: object) -> object:
+    """Drop empty objects, which the docker CLI sends for unset parts of a spec."""
+    if not isinstance(value, dict):
+        return value
+    pruned = {key: _without_empty(item) for key, item in value.items()}
+    return {key: item for key, item in pruned.items() if item}

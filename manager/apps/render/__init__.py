@@ -1,0 +1,1 @@
+"""Turns an `AppState` into service specs."""

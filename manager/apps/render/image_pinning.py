@@ -1,0 +1,251 @@
+"""Pins an app's images to digests, so all nodes and rollbacks run the same image.
+
+Managers have neither images nor registry settings, so the local agent is queried, as `docker
+service create` does.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from typing import TypeVar
+from urllib.parse import urlencode
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.compose.app_spec import AppService
+from manager.apps.intents.target import Target
+from manager.apps.render.platform_notices import platform_notices
+from manager.view import View, managers_in, nodes_without_image_sharing
+from shoal.model.api.apps import DeployRequest
+from shoal.model.api.shoal_routes import IMAGE_ALLOW
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import image_of, image_registry
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
+from shoal.model.ids import NodeID
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import Placement, Platform
+from shoal.model.states import NodeState
+
+T = TypeVar("T")
+
+ANSWER_SECONDS = 30.0
+_AT_ONCE = 8
+_OK = 200
+
+
+class _Descriptor(msgspec.Struct, frozen=True):
+    digest: str
+
+
+class _Platform(msgspec.Struct, frozen=True):
+    architecture: str = ""
+    os: str = ""
+
+
+class _Distribution(SwarmJSON, frozen=True):
+    descriptor: _Descriptor
+    platforms: tuple[_Platform, ...] = ()
+
+
+class _Image(SwarmJSON, frozen=True):
+    repo_digests: tuple[str, ...] | None = None
+
+
+class _Error(msgspec.Struct, frozen=True):
+    message: str
+
+
+class _Pin(msgspec.Struct, frozen=True):
+    """An image name with its digest, and its platforms if known."""
+
+    image: str
+    platforms: tuple[Platform, ...] = ()
+
+
+class ImagePinner:
+    """Resolves the image tags of one deploy request to digests."""
+
+    def __init__(self, view: View, me: NodeID, ask: AskAgent, request: DeployRequest) -> None:
+        self._view = view
+        self._me = me
+        self._ask_agent = ask
+        self._request = request
+        self._slots = asyncio.Semaphore(_AT_ONCE)
+        self._built: set[str] = set()
+        self._notices: list[str] = []
+        self._refusals: list[str] = []
+
+    async def pinned(self, target: Target) -> Target:
+        """Return the deploy with its images pinned; raise if any image is missing."""
+        # Match by image name: other services may use an image that one service builds.
+        keys = {
+            key.replace(".", "-") for key in (*self._request.images, *self._request.unbuilt)
+        }
+        specs = (service.spec for service in target.app.services.values())
+        self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
+        async with asyncio.TaskGroup() as group:
+            tasks = {
+                name: group.create_task(self._pinned(service), name=f"pin image of {name}")
+                for name, service in target.app.services.items()
+            }
+        if self._refusals:
+            raise InvalidArgument.listing(sorted(self._refusals))
+        app = replace(
+            target.app,
+            services={name: task.result() for name, task in tasks.items()},
+            notices=(*target.app.notices, *sorted(self._notices)),
+        )
+        resolved_tags = frozenset(
+            name
+            for name, service in target.app.services.items()
+            if (image := image_of(service.spec)) not in self._built and "@" not in image
+        )
+        return replace(target, app=app, resolved_tags=resolved_tags)
+
+    async def _pinned(self, service: AppService) -> AppService:
+        spec = service.spec
+        try:
+            reference = parse_reference(image_of(spec)).tagged()
+            async with self._slots:
+                pinned = _with_pin(spec, await self._pin(service, reference))
+        except ClusterError as error:
+            self._refusals.append(
+                f"service {short_name(spec)}: image {image_of(spec)}: {error}"
+            )
+            return service
+        is_built = image_of(spec) in self._built
+        self._notices += platform_notices(self._view, spec, pinned, is_built=is_built)
+        return replace(service, spec=pinned)
+
+    async def _pin(self, service: AppService, reference: Reference) -> _Pin:
+        name, policy = short_name(service.spec), service.pull_policy
+        running, as_named = self._running(service.spec, reference), _Pin(reference.familiar)
+        if image_of(service.spec) in self._built:
+            self._check_sharing()
+            if not self._request.unbuilt:
+                return await self._describe(reference)
+            if running is not None:
+                self._notices.append(f"service {name} restarts if its build gives a new image")
+            return running or as_named
+        if reference.digest is not None:
+            return running or as_named
+        if policy in ("missing", "never"):
+            found = await self._on_hosts(reference, running) or running
+            if found is not None or policy == "never":
+                return found or as_named
+        try:
+            return await self._describe(reference)
+        except ClusterError as error:
+            found = await self._on_hosts(reference, running) or running
+            if found is None or policy == "always":
+                raise
+            self._notices.append(
+                f"service {name} uses the cluster's copy of {reference.familiar}, because"
+                f" the registry lookup failed: {error}"
+            )
+            return found
+
+    def _check_sharing(self) -> None:
+        """Reject a locally built image unless all nodes support image sharing.
+
+        Without image sharing, the agent would resolve the registry's image instead.
+        """
+        if hosts := sorted(node.hostname for node in nodes_without_image_sharing(self._view)):
+            raise InvalidArgument(
+                "not all nodes can get an image that is built here: upgrade Shoal on"
+                f" {', '.join(hosts)}, or push the image to a registry and remove `build`"
+            )
+
+    def _running(self, spec: ServiceSpec, reference: Reference) -> _Pin | None:
+        """Return the service's current pinned image, if its name is `reference`."""
+        present = self._view.service_named(spec.name)
+        image = image_of(present.spec) if present is not None else ""
+        if present is None or reference.familiar not in (image, image.partition("@")[0]):
+            return None
+        return _Pin(image, (present.spec.task_template.placement or Placement()).platforms)
+
+    async def _on_hosts(self, reference: Reference, running: _Pin | None) -> _Pin | None:
+        """Find the image on a manager. The running image wins over a pulled copy."""
+        pulled: list[Reference] = []
+        for host in dict.fromkeys((self._me, *managers_in(self._view))):
+            node = self._view.node(host)
+            if node is None or node.state is not NodeState.READY:
+                continue
+            try:
+                image = await self._ask(host, f"/images/{reference.familiar}/json", {}, _Image)
+                if await self._is_own_name(host, reference):  # this agent finds the newest
+                    return await self._describe(reference)
+            except ClusterError:
+                continue  # the next host may have it
+            names = map(parse_reference, image.repo_digests or ())
+            pulled += [name for name in names if name.name == reference.name]
+            if pulled and host == self._me:
+                break
+        if not pulled:
+            return None
+        return running or _Pin(replace(reference, digest=pulled[0].digest).familiar)
+
+    async def _is_own_name(self, host: NodeID, reference: Reference) -> bool:
+        """Whether a node has the image under this name from a build, load or tag."""
+        path = f"{IMAGE_ALLOW.path()}?{urlencode({'image': reference.full})}"
+        try:
+            await self._ask(host, path, {}, dict)
+        except NotFound:
+            return False
+        return True
+
+    async def _describe(self, reference: Reference) -> _Pin:
+        path = f"/distribution/{reference.familiar}/json"
+        headers = {"X-Registry-Auth": _header(reference.domain, self._request.credentials)}
+        found = await self._ask(self._me, path, headers, _Distribution)
+        platforms = tuple(  # like Docker's client: nodes report 32-bit ARM under many names
+            Platform(
+                architecture="" if platform.architecture == "arm" else platform.architecture,
+                os=platform.os,
+            )
+            for platform in found.platforms
+        )
+        return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
+
+    async def _ask(
+        self, host: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
+    ) -> T:
+        try:
+            async with asyncio.timeout(ANSWER_SECONDS):
+                status, body = await self._ask_agent(host, path, headers)
+            if status != _OK:
+                raise NotFound(msgspec.json.decode(body, type=_Error).message)
+            return msgspec.json.decode(body, type=kind)
+        except TimeoutError as error:
+            raise Unavailable(f"no response within {ANSWER_SECONDS:.0f} s") from error
+        except msgspec.MsgspecError as error:
+            raise Unavailable(f"the response of node {host} cannot be read: {error}") from error
+
+
+def with_credentials(target: Target, logins: Mapping[str, RegistryAuth]) -> Target:
+    """Give each service the user's login for the registry of its image."""
+    services = target.app.services.items()
+    headers = {
+        name: _header(image_registry(service.spec), logins) for name, service in services
+    }
+    return replace(target, credentials=headers)
+
+
+def _header(registry: str, logins: Mapping[str, RegistryAuth]) -> str:
+    auth = auth_for(registry, logins)
+    return encode_auth(auth) if auth is not None and auth.has_credentials else ""
+
+
+def _with_pin(spec: ServiceSpec, pin: _Pin) -> ServiceSpec:
+    template = spec.task_template
+    if template.container_spec is not None:
+        container = replace(template.container_spec, image=pin.image)
+        template = replace(template, container_spec=container)
+    placement = template.placement or Placement()
+    if pin.platforms and not placement.platforms:
+        template = replace(template, placement=replace(placement, platforms=pin.platforms))
+    return replace(spec, task_template=template)

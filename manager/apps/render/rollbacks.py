@@ -1,0 +1,126 @@
+"""Keeps a rollback from reviving values that an old version has written out, and lists them."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from manager.apps.records.service_source import ServiceSource
+from manager.apps.records.settings import current_secrets
+from manager.apps.records.source_history import Sources
+from manager.apps.render.refresh import Refreshed, Refresher
+from manager.apps.specs.service_specs import named
+from manager.apps.specs.spec_entries import container_of, environment_of, with_entries
+from manager.view import View
+from shoal.model.apps.settings import secret_name
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.errors import InvalidArgument
+from shoal.model.spec.service import ServiceSpec
+
+
+class KeptSettings:
+    """Collects how the current settings differ from those of the version to restore."""
+
+    def __init__(
+        self, view: View, refresher: Refresher, running: Sources, version: str
+    ) -> None:
+        """`version` is its name in messages."""
+        self._view = view
+        self._running = _current(view, refresher, running)
+        self._refresher = refresher
+        self._settings = refresher.settings
+        self._version = version
+        self._differences: set[tuple[str, str]] = set()
+        self._unreached: list[str] = []
+
+    def applied_to(self, spec: ServiceSpec, old: ServiceSource, new: Refreshed) -> ServiceSpec:
+        """Return `new.spec`, in which no entry has a value that a setting has replaced."""
+        self._check_secrets_exist(new.spec)
+        uses, running = self._refresher.finder.of(old, spec), self._running.get(spec.name)
+        names = self._refresher.changed_names(old, new.source, uses)
+        own, wanted = old.applied.named_values, new.source.applied.named_values
+        names |= {name for name in {*own, *wanted} if own.get(name) != wanted.get(name)}
+        tied = self._tied_entries(spec, running)
+        entries = environment_of(new.spec)
+        current = environment_of(running.spec) if running is not None else {}
+        replaced = {
+            key: current.get(key)
+            for key, variables in tied.items()
+            if not variables <= uses.environment.get(key, frozenset()) and key not in wanted
+            if key in entries and entries[key] != current.get(key)
+        }
+        names.update(*(tied[key] for key in replaced))
+        if running is not None:
+            others = self._refresher.finder.of(running.source, running.spec).other
+            self._unreached += [
+                f"{self._version} of service {short_name(spec)} does not use"
+                f" ${{{name}}}, and so runs with what its own Compose file says"
+                for name in sorted(others & self._settings.values.keys() - uses.names)
+            ]
+        self._differences |= {("variable", name) for name in names}
+        self._differences |= {("secret", key) for key in self._other_secrets(spec, new.spec)}
+        return with_entries(new.spec, replaced)
+
+    def _check_secrets_exist(self, spec: ServiceSpec) -> None:
+        """Refuse a spec that needs a removed secret, whose old content is still stored."""
+        app = app_of(spec.labels)
+        used = {reference.secret_name for reference in container_of(spec).secrets}
+        missing = used - current_secrets(self._view, app).keys()
+        for key in self._settings.secrets:
+            if secret_name(app, key) in missing:
+                raise InvalidArgument(
+                    f"service {short_name(spec)} of {self._version} needs the secret {key},"
+                    f" which was removed: set it again with `shoal secret set {key}`"
+                )
+
+    def _tied_entries(
+        self, spec: ServiceSpec, running: Refreshed | None
+    ) -> dict[str, frozenset[str]]:
+        """Return the environment's entries that settings decide now, with those settings."""
+        variables = self._settings.variables
+        tied = {
+            name: frozenset({name})
+            for name, entry in variables.items()
+            if short_name(spec) in entry.former_services
+        }
+        if running is not None:
+            uses = self._refresher.finder.of(running.source, running.spec)
+            for key, names in uses.environment.items():
+                if stored := frozenset(names & variables.keys()):
+                    tied[key] = stored
+        return tied
+
+    def _other_secrets(self, old: ServiceSpec, new: ServiceSpec) -> Iterator[str]:
+        app = app_of(old.labels)
+        before, after = (
+            {one.secret_name: one.secret_id for one in container_of(spec).secrets}
+            for spec in (old, new)
+        )
+        for key in self._settings.secrets:
+            if before.get(secret_name(app, key)) != after.get(secret_name(app, key)):
+                yield key
+
+    def notices(self) -> Iterator[str]:
+        entries = {"variable": self._settings.variables, "secret": self._settings.secrets}
+        words = [
+            f"{kind} {name}" + (" (removed)" if entry is None or entry.is_removed else "")
+            for kind, name in sorted(
+                self._differences, key=lambda one: (one[0] != "variable", one)
+            )
+            for entry in (entries[kind].get(name),)
+        ]
+        if words:
+            yield (
+                "a rollback keeps the current variables and secrets. These differ from"
+                f" {self._version}: {', '.join(words)}"
+            )
+        yield from self._unreached
+
+
+def _current(view: View, refresher: Refresher, running: Sources) -> dict[str, Refreshed]:
+    """Return the running services as they would be with the current settings."""
+    services = filter(None, map(view.service_named, running))
+    specs = named(view, (service.spec for service in services))
+    found = {spec.name: Refreshed(spec=spec, source=running[spec.name]) for spec in specs}
+    for spec in specs:
+        with suppress(InvalidArgument):  # files that no longer load must not block a rollback
+            found[spec.name] = refresher.refresh(spec, running[spec.name], specs)
+    return found

@@ -1,0 +1,1 @@
+"""Writes and watches an app's services, and stores the verdict."""

@@ -1,0 +1,206 @@
+"""Streams a stored rollout to a client, on any manager. It changes nothing."""
+
+import asyncio
+from collections.abc import Iterable, Iterator
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.plan.planner import Action
+from manager.apps.records.versions import overruled
+from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
+from manager.apps.rollout.results import stopped
+from manager.apps.rollout.service_rollout import progress_of, task_detail
+from manager.apps.specs.readiness import readiness_of
+from manager.apps.status.app import app_status
+from manager.apps.status.canaries import (
+    canaries_of,
+    canary_status,
+    may_preview,
+    progress_detail,
+    watched_of,
+)
+from manager.apps.volumes.bind_notices import left_out_notices
+from manager.apps.volumes.bind_volumes import bind_volumes
+from manager.apps.volumes.image_volumes import image_volume_notices
+from manager.apps.volumes.seed_states import volume_states
+from manager.control.operations import Operations
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.clock import monotonic
+from shoal.common.engine_http.callers import current_caller
+from shoal.model.api.apps import DeployEvent, Progress, Verdict
+from shoal.model.apps.versions import AppVersion
+from shoal.model.canary.records import Canary, CanaryMode
+from shoal.model.errors import Unavailable
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
+
+STORE_SECONDS = 60.0
+"""How long a client waits for an unavailable store."""
+_SEED_STATE_SECONDS = 5.0
+
+
+class Follower:
+    """Follows the rollout of one version of an app.
+
+    Attributes:
+        notices: those of the request's plan. They come first, and then the lines in `objects`.
+        has_work: false if the request was a change of settings that affects no service.
+    """
+
+    def __init__(
+        self,
+        operations: Operations,
+        ask_agent: AskAgent,
+        app: str,
+        version: int,
+        notices: Iterable[str] = (),
+        objects: Iterable[Progress] = (),
+    ) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._ask_agent = ask_agent
+        self._app = app
+        self.version = version
+        self.notices = tuple(notices)
+        self._objects = tuple(objects)
+        self._seen = self._stored()
+        self._sent: set[str] = set()
+        self.has_work = True
+
+    @property
+    def names(self) -> list[str]:
+        """The keys of the services that the rollout writes or watches."""
+        return [step.key for step in self._steps().values()]
+
+    def _stored(self) -> AppRollout | None:
+        stored = self._memory.keyed(AppRollout, self._app)
+        return stored if stored is not None and stored.app_version == self.version else None
+
+    def _steps(self) -> dict[str, StoredStep]:
+        return dict(self._seen.services) if self._seen is not None else {}
+
+    async def run(self, send: Send) -> None:
+        """Send progress events, and a verdict once the rollout has ended or is held."""
+        await send(DeployEvent(is_stored=True))
+        for notice in self.notices:
+            await send(DeployEvent(notice=notice))
+        for line in self._objects:
+            await send(DeployEvent(progress=line))
+        try:
+            result = await self._follow(send)
+        except Unavailable as error:
+            summary = (
+                f"the result of the deploy of {self._app} is unknown: {str(error).rstrip('.')}."
+                " It continues when the managers have a quorum; run the command again to"
+                " follow it"
+            )
+            result = RolloutResult(succeeded=False, summary=summary)
+        verdict = self._verdict(result)
+        for notice in await image_volume_notices(self._memory, self._steps(), self._ask_agent):
+            await send(DeployEvent(notice=notice))
+        for notice in await self._left_out_notices():
+            await send(DeployEvent(notice=notice))
+        await send(DeployEvent(verdict=verdict))
+
+    async def _follow(self, send: Send) -> RolloutResult:
+        lines, answered_at = ProgressLines(send), monotonic()
+        with self._memory.woken_by(AppRollout, Canary, Service, Task) as changed:
+            while True:
+                changed.clear()
+                try:
+                    await self._operations.barrier.wait()
+                except Unavailable:
+                    if monotonic() > answered_at + STORE_SECONDS:
+                        raise
+                    await send(DeployEvent())
+                else:
+                    answered_at = monotonic()
+                    if (result := await self._look(lines, send)) is not None:
+                        return result
+                await asyncio.sleep(REST_SECONDS)
+                await wait_for_event(changed, POLL_SECONDS)
+
+    async def _look(self, lines: ProgressLines, send: Send) -> RolloutResult | None:
+        """Send what is new; return the result, if there is one."""
+        if (rollout := self._stored()) is None:
+            return self._result_of_replaced()
+        self._seen, is_held = rollout, self._is_held(rollout)
+        await lines.show(list(self._lines(rollout)))
+        for notice in rollout.notices:
+            if notice not in self._sent:
+                self._sent.add(notice)
+                await send(DeployEvent(notice=notice))
+        if is_held:
+            summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
+            return RolloutResult(succeeded=True, summary=summary)
+        return rollout.result
+
+    def _result_of_replaced(self) -> RolloutResult:
+        newer = self._memory.keyed(AppRollout, self._app)
+        if newer is not None and newer.earlier and newer.earlier[0] == self.version:
+            return newer.earlier[1]
+        reason = overruled(self._memory, self._app, self.version)
+        return stopped(self._app, reason or f"app {self._app} was removed")
+
+    def _is_held(self, rollout: AppRollout) -> bool:
+        """The canaries decide: after a promotion, the rollout's record lags behind them."""
+        return rollout.is_held and all(
+            (canary := self._memory.keyed(Canary, step.service_id or "")) and canary.is_held
+            for step in rollout.services.values()
+            if step.now.phase is Phase.HELD
+        )
+
+    def _lines(self, rollout: AppRollout) -> Iterator[Progress]:
+        for name, step in rollout.services.items():
+            detail, service = step.now.detail, self._memory.service_named(name)
+            if service and step.now.phase is Phase.WATCHING and not step.now.rolls_back_for:
+                detail = task_detail(readiness_of(self._memory, service), service)
+            elif service and step.now.phase is Phase.CANARY:
+                detail = self._canary_detail(service) or detail
+            yield progress_of(step.key, step.now.phase, step.now.state, detail)
+
+    def _canary_detail(self, service: Service) -> str:
+        canary, read = self._memory.keyed(Canary, service.id), self._operations.read_traffic
+        if canary is None:
+            return ""
+        if canary.result is not None:
+            return canary.result.message
+        if read is None or canary.mode is not CanaryMode.AUTOMATIC:
+            return progress_detail(canary)
+        return progress_detail(canary, read(watched_of(canary, service.spec.name)))
+
+    def _verdict(self, result: RolloutResult) -> Verdict:
+        seen, view = self._seen, self._memory
+        canaries = canaries_of(view, self._app, seen.uid) if seen is not None else ()
+        return Verdict(
+            succeeded=result.succeeded,
+            changed=seen is None or seen.changed,
+            summary=result.summary,
+            status=app_status(self._memory, self._app, self._operations.me),
+            failures=tuple(s.now.failure for s in self._steps().values() if s.now.failure),
+            known_domains=seen.known_domains if seen is not None else (),
+            canaries=tuple(
+                canary_status(view, canary, service, with_key=may_preview(current_caller()))
+                for canary, service in canaries
+            ),
+            is_held=result.succeeded
+            and seen is not None
+            and seen.is_held
+            and self._stored() is not None,
+            enabled_ingress=result.enabled_ingress,
+        )
+
+    async def _left_out_notices(self) -> list[str]:
+        version = self._memory.keyed(AppVersion, f"{self._app}/{self.version}")
+        volumes = bind_volumes(
+            version.services[name]
+            for name, step in self._steps().items()
+            if version is not None and name in version.services and step.action != Action.KEEP
+        )
+        states = await volume_states(
+            self._memory, volumes.values(), self._ask_agent, _SEED_STATE_SECONDS
+        )
+        return [
+            notice
+            for path, volume in volumes.items()
+            for notice in left_out_notices(path, volume, states[volume])
+        ]

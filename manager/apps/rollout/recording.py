@@ -1,0 +1,119 @@
+"""Turns a plan into the app's stored rollout, or attaches it to the one that runs. Pure."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.intents.target import Target
+from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.rollout.caller_rights import account_of, lost_rights
+from manager.apps.rollout.logins import Logins, open_logins, seal_logins
+from manager.apps.specs.service_specs import has_open_replicas
+from manager.control.credentials import registry_auth_of
+from manager.control.operations import Operations
+from manager.ingress.traefik_service import proxy_service
+from manager.view import View, is_stopped
+from shoal.model.apps.versions import VersionState, short_name
+from shoal.model.audit import Caller
+from shoal.model.changes import Change, Create, Update
+from shoal.model.ingress.routes import certificate_names
+from shoal.model.rollouts import AppRollout, StoredStep
+
+_KEPT_REQUESTS = 10
+
+
+def followed_version(view: View, app: str, request_id: str) -> int:
+    """Return the version that an earlier request with this ID has begun or joined, or 0."""
+    stored = view.keyed(AppRollout, app)
+    return dict(stored.requests).get(request_id, 0) if stored is not None else 0
+
+
+def new_rollout(
+    operations: Operations, target: Target, plan: DeployPlan, caller: Caller, now: datetime
+) -> AppRollout:
+    """Return the rollout of a plan."""
+    view, app, sealer = operations.memory, plan.version.app, operations.sealer
+    services = view.services_of_app(app)
+    served = services if proxy_service(view) else ()
+    logins = Logins(
+        new={step.spec.name: step.credentials for step in plan.services},
+        old={
+            s.spec.name: registry_auth_of(sealer, s.before) for s in plan.services if s.before
+        },
+    )
+    return AppRollout(
+        id=AppRollout.id_for(app),
+        created_at=now,
+        updated_at=now,
+        uid=operations.ids.new(),
+        app=app,
+        app_version=plan.version.number,
+        is_last_version=plan.is_last_version,
+        caller=caller,
+        account=account_of(view, caller),
+        manager=operations.me,
+        requests=((target.request_id, plan.version.number),) if target.request_id else (),
+        services={step.spec.name: _stored(step, target, plan) for step in plan.services},
+        sealed=seal_logins(sealer, app, logins),
+        canary=target.canary,
+        starts=not target.is_edit,
+        stopped=tuple(sorted(s.spec.name for s in services if is_stopped(view, s))),
+        is_rollback=bool(target.restores),
+        is_of_settings=target.change is not None,
+        changed=plan.version.state is VersionState.UNFINISHED
+        or any(step.changes for step in plan.objects)
+        or any(step.action is not Action.KEEP for step in plan.services),
+        ingress_email=None if caller.is_limited else target.ingress_email,
+        known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
+    )
+
+
+def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
+    name, wanted = step.spec.name, target.app.services.get(step.spec.name)
+    return StoredStep(
+        key=short_name(step.spec),
+        action=step.action.value,
+        service_id=step.before.id if step.before else None,
+        spec_version=step.before.spec_version if step.before else 0,
+        depends_on=tuple((d.service, d.condition.value, d.required) for d in step.depends_on),
+        holds=name in plan.held,
+        resets_edits=not (target.is_edit or target.restores or name in target.reseeded),
+        keeps_scale=wanted is not None and has_open_replicas(wanted.spec),
+    )
+
+
+def recording(operations: Operations, wanted: AppRollout, *, is_new_version: bool) -> Change:
+    """Return the change that starts a rollout, or lets the running one stand in for it."""
+    stored = operations.memory.keyed(AppRollout, wanted.app)
+    if stored is None:
+        return Create(wanted)
+    requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
+    if is_new_version or not _includes(operations, stored, wanted):
+        earlier = (stored.app_version, stored.result) if stored.result else None
+        wanted = replace(wanted, requests=requests, earlier=earlier)
+        return Update(replace(wanted, version=stored.version, guard=stored.guard))
+    email = stored.ingress_email
+    if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
+        email = wanted.ingress_email
+    return Update(
+        replace(stored, requests=requests, manager=wanted.manager, ingress_email=email)
+    )
+
+
+def _includes(operations: Operations, stored: AppRollout, wanted: AppRollout) -> bool:
+    """Whether the stored rollout is under way, and does all that the wanted one would."""
+
+    def logins(rollout: AppRollout) -> Mapping[str, str]:
+        return open_logins(operations.sealer, rollout).new
+
+    return (
+        stored.is_running
+        and not lost_rights(operations.memory, stored)
+        and (stored.app_version, stored.canary) == (wanted.app_version, wanted.canary)
+        and wanted.timeout in (0, stored.timeout)
+        and (stored.starts or not wanted.starts)
+        and set(wanted.stopped) <= set(stored.stopped)
+        and wanted.services.keys() <= stored.services.keys()
+        and logins(wanted).items() <= logins(stored).items()
+    )

@@ -1,1 +1,0 @@
-"""Stored rollouts: the leader carries them out, and requests follow them."""

@@ -1,1 +1,0 @@
-"""Variables and secrets that survive a deploy. See docs/design/settings.md."""

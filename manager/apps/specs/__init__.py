@@ -1,0 +1,1 @@
+"""Reads, completes and judges the spec and the tasks of one service."""

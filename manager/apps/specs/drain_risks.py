@@ -1,0 +1,68 @@
+"""Finds the services that lose access to their data when a node is drained. Pure."""
+
+from collections.abc import Iterator
+from shlex import quote
+
+from manager.apps.specs.service_risks import adopted_paths
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.replication.status import why_no_failover
+from manager.view import View
+from shoal.model.apps.risks import RiskKind, RiskyChange
+from shoal.model.defaults import Mode, mode_of
+from shoal.model.objects import Node, Service, Task
+from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.local_volumes import volumes_of_task
+
+
+def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
+    """Return a risk for each replicated service that writes to the node's disk."""
+    risks = {
+        RiskyChange(
+            kind=RiskKind.DRAIN,
+            service=service.spec.name,
+            message=f"service {service.spec.name}: {text}",
+        )
+        for task in view.tasks_of_node(node.id)
+        if task.wanted and not task.ended
+        if (service := view.service(task.service_id)) is not None
+        if mode_of(service.spec) is Mode.REPLICATED
+        for text in _effects(view, service, task, node)
+    }
+    return tuple(sorted(risks, key=lambda risk: risk.message))
+
+
+def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[str]:
+    host, mounts = name_of(node), data_mounts(service.spec, adopted_paths(view, service))
+    volumes = volumes_of_task(task, service.spec) if mounts else ()
+    if copied := replicated(view, volumes):
+        volumes = tuple(name for name in volumes if not replicated(view, (name,)))
+        if why := next(filter(None, (why_no_failover(view, v) for v in copied)), ""):
+            yield f"it stops until another node can take over its replicated volumes: {why}"
+            return
+    if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
+        yield (
+            f"it stops until {host} is active again, because its volume {volumes[0]} is there."
+            f" To keep it running, first run: shoal volume move {quote(volumes[0])} --to NODE"
+        )
+        return
+    if pins := pins_of(view, service.spec):
+        yield (
+            f"it stops until {host} is active again, because its host path {pins[0].path} is"
+            " there. To run it elsewhere, then copy the data to the same path on another node"
+            f" and run: {leave_command(service.spec, pins[0])}"
+        )
+        return
+    left = [f"volume {volume}" for volume in volumes]
+    for path, storage in mounts.items():
+        if storage.type == "bind":
+            left.append(storage.description)
+        elif not storage.source:
+            left.append(f"its anonymous volume at {path}")
+    if left:
+        yield (
+            f"it stops on {host}, and on another node it starts without the data in"
+            f" {' and '.join(left)}"
+        )

@@ -1,0 +1,148 @@
+"""Builds the API's view of an app's state and URLs. Pure."""
+
+from collections.abc import Iterator
+
+from manager.apps.records.versions import current_number, stored_versions
+from manager.apps.specs.readiness import (
+    NO_NODE,
+    PAUSED,
+    Readiness,
+    readiness_of,
+    trouble_of,
+    update_state,
+)
+from manager.apps.status.canaries import running_canary
+from manager.apps.status.scaling import scaling_status
+from manager.control.list_filters import count_tasks
+from manager.ingress.traefik_service import active_settings
+from manager.orchestration.orchestrator.slots import creation_order, name_of, unreachable
+from manager.replicas import is_asleep
+from manager.serving import is_down
+from manager.view import View, contact_address_of, has_mesh, is_stopped, public_addresses_of
+from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.versions import VersionState, app_of, short_name
+from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
+from shoal.model.ids import NodeID
+from shoal.model.ingress.routes import urls_of
+from shoal.model.objects import Service
+from shoal.model.run_options import address_ports
+from shoal.model.states import UpdateState
+
+_UPDATE_WORDS = {
+    UpdateState.UPDATING: "updating",
+    UpdateState.ROLLBACK_STARTED: "rolling back",
+    **dict.fromkeys(PAUSED, "paused"),
+}
+
+
+def app_status(view: View, app: str, host: NodeID) -> AppStatus:
+    """Return an app's status. Routing mesh ports are shown with the IP address of `host`."""
+    services = sorted(view.services_of_app(app), key=lambda service: service.spec.name)
+    return AppStatus(
+        name=app,
+        version=current_number(view, app),
+        services=tuple(
+            service_status(view, service, readiness_of(view, service), host)
+            for service in services
+        ),
+    )
+
+
+def service_status(
+    view: View, service: Service, tasks: Readiness, host: NodeID
+) -> ServiceStatus:
+    """Return the status of one service, whether or not it belongs to an app."""
+    state, message = _state(view, service, tasks)
+    of_any_spec = 0 if is_job(service.spec) else count_tasks(view, service).running
+    running = max(tasks.ready, of_any_spec)
+    return ServiceStatus(
+        name=short_name(service.spec),
+        id=service.id,
+        image=image_of(service.spec),
+        state=state,
+        message=message,
+        running=running,
+        down=not (running or is_job(service.spec)) and (tasks.desired > 0 or tasks.lacks_nodes),
+        desired=tasks.desired,
+        canary=running_canary(view, service),
+        scaling=scaling_status(view, service),
+        urls=tuple(urls_of(service.spec)) if active_settings(view) is not None else (),
+        ports=tuple(dict.fromkeys(_ports(view, service, tasks, host))),
+    )
+
+
+def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
+    if is_asleep(view, service):
+        return "asleep", "the next request wakes it"
+    if is_stopped(view, service):
+        left = view.tasks_of_service(service.id)
+        is_over = all(task.ended or unreachable(view, task) for task in left)
+        return "stopped" if is_over else "stopping", ""
+    if is_one_off(service.spec.labels):
+        if tasks.crashed:
+            return "completed", trouble_of(tasks.crashed[0])
+        return "completed" if tasks.completed else "running", "a one-off task"
+    if schedule := job_schedule(service.spec):
+        return "scheduled", schedule
+    return _state_of_tasks(view, service, tasks)
+
+
+def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
+    update = service.update_status
+    if update is not None and update_state(service) in _UPDATE_WORDS:
+        return _UPDATE_WORDS[update.state], update.message
+    if tasks.is_ready:
+        if _has_failed_update(view, service):
+            return "running", "its last update was rolled back"
+        return "completed" if tasks.completed and not tasks.running else "running", ""
+    if tasks.lacks_nodes:
+        return "waiting", NO_NODE
+    if tasks.blocked is not None:
+        return "waiting", trouble_of(tasks.blocked)
+    if tasks.crashed:
+        return "failing", trouble_of(max(tasks.crashed, key=creation_order))
+    return "starting", ""
+
+
+def _has_failed_update(view: View, service: Service) -> bool:
+    """Whether the service was rolled back automatically rather than by a user."""
+    if update_state(service) is not UpdateState.ROLLBACK_COMPLETED:
+        return False
+    app = app_of(service.spec.labels)
+    return service.previous_spec is None or any(
+        version.state is not VersionState.DEPLOYED
+        and version.services.get(service.spec.name) == service.previous_spec
+        for version in (stored_versions(view, app)[-1:] if app else ())
+    )
+
+
+def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iterator[str]:
+    published = [
+        (_entry_node(view, host), port) for port in ingress_ports(service.endpoint.ports)
+    ]
+    for task in tasks.running:
+        published += [(task.node_id or host, port) for port in task.status.ports]
+    for identity, port in published:
+        if (node := view.node(identity)) is not None and node.addr:
+            yield _address(
+                contact_address_of(view, node), port.published_port, protocol_of(port)
+            )
+    nodes = (view.node(task.node_id or host) for task in tasks.running)
+    names = " and ".join(sorted({name_of(node) for node in nodes if node is not None}))
+    for binding in address_ports(service.spec.labels) if names else ():
+        if binding.published:  # only the node knows a dynamically assigned port
+            yield f"{_address(binding.address, binding.published, binding.protocol)} on {names}"
+
+
+def _entry_node(view: View, host: NodeID) -> NodeID:
+    """Return `host`, or if it is behind NAT, a node that visitors reach."""
+    own = view.node(host)
+    if own is None or not has_mesh(view) or public_addresses_of(view, own):
+        return host
+    public = (n.id for n in view.nodes() if not is_down(n) and public_addresses_of(view, n))
+    return next(public, host)
+
+
+def _address(ip: str, port: int, protocol: str) -> str:
+    return f"[{ip}]:{port}/{protocol}" if ":" in ip else f"{ip}:{port}/{protocol}"

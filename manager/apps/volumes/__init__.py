@@ -1,0 +1,1 @@
+"""The volumes of an app, and the binds of its project's folder."""

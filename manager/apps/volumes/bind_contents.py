@@ -1,0 +1,135 @@
+"""Chooses the images that carry a bind-mounted project path's files to the nodes. Pure."""
+
+import re
+from collections.abc import Iterator, Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.apps.volumes.bind_mounts import Images
+from manager.apps.volumes.seed_states import VolumeState
+from shoal.model.apps.bind_records import BindVolume
+from shoal.model.apps.project_binds import (
+    Content,
+    LocalBind,
+    PathKind,
+    content_digest,
+    image_name,
+    is_uploaded,
+)
+from shoal.model.spec.service import ServiceSpec
+
+_DIGEST = re.compile(r"[0-9a-f]{64}")
+
+
+class Root(msgspec.Struct, frozen=True, kw_only=True):
+    """A project path that services mount, with its state in the cluster and on the client.
+
+    Attributes:
+        service: one of the selected services that mount it.
+        volume: None for a read-only path.
+        is_known: an earlier deploy has given the path this volume.
+        current: the images that services use for it now; None if none mounts it.
+        reusable: images by content digest.
+        local: the client's scan of the path; None if it sent none.
+    """
+
+    path: str
+    service: ServiceSpec
+    volume: BindVolume | None = None
+    state: VolumeState = msgspec.field(default_factory=VolumeState)
+    is_known: bool = False
+    is_writable: bool = False
+    must_exist: bool = False
+    current: Images | None = None
+    reusable: Mapping[str, str] = msgspec.field(default_factory=dict)
+    local: LocalBind | None = None
+
+    @property
+    def is_missing(self) -> bool:
+        return self.local is None or self.local.kind == PathKind.MISSING
+
+    @property
+    def keeps_data(self) -> bool:
+        """Whether the volume may hold app data, and so gets no untracked files."""
+        return self.state.may_be_written or (self.local is not None and self.local.is_written)
+
+    @property
+    def wanted_volume(self) -> BindVolume | None:
+        """The volume, marked as file or directory to match the local path if it exists."""
+        if self.volume is None or self.local is None or (self.is_missing and self.state.exists):
+            return self.volume
+        return replace(self.volume, is_file=self.local.kind == PathKind.FILE)
+
+    @property
+    def tracked(self) -> Content | None:
+        return self.local.tracked if self.local is not None else None
+
+    @property
+    def untracked(self) -> Content | None:
+        is_used = self.volume is not None and not self.keeps_data
+        return self.local.untracked if self.local is not None and is_used else None
+
+    @property
+    def contents(self) -> list[Content]:
+        return [content for content in (self.tracked, self.untracked) if content is not None]
+
+    @property
+    def lacks_upload(self) -> bool:
+        return any(not c.image and c.digest not in self.reusable for c in self.contents)
+
+    @property
+    def images(self) -> Images:
+        """The images to mount; in a plan, content not yet uploaded has a placeholder digest."""
+        current, volume = self.current or Images(), self.wanted_volume
+        if self.tracked is None and volume is not None and (self.keeps_data or volume.is_file):
+            return current
+        untracked = self._image(self.untracked, untracked=True)
+        return Images(
+            self._image(self.tracked), current.untracked if self.keeps_data else untracked
+        )
+
+    def _image(self, content: Content | None, *, untracked: bool = False) -> str:
+        if content is None:
+            return ""
+        planned = f"{image_name(content, untracked=untracked)}@sha256:{content.digest}"
+        return self.reusable.get(content.digest) or content.image or planned
+
+    def refusals(self) -> Iterator[str]:
+        """Yield why the path cannot be deployed."""
+        if self.local is None and (self.is_writable or not self.keeps_data):
+            yield (
+                f"{self.path}: the request does not have these files of the project: deploy"
+                " with the shoal command of version 0.3 or later"
+            )
+        elif self.volume is None and self.tracked is None:
+            yield f"{self.path}: the request has no content for this read-only bind"
+        elif self.must_exist and self.is_missing and not self.state.exists:
+            yield f"{self.path} does not exist: create it, or remove create_host_path: false"
+        if any(not _is_valid(content) for content in self.contents):
+            yield f"{self.path}: the request has an invalid digest or image for its files"
+        if self.volume is not None:
+            yield from self._volume_refusals(self.volume)
+
+    def _volume_refusals(self, volume: BindVolume) -> Iterator[str]:
+        if self.state.silent and not self.state.is_written and self.current is None:
+            yield (
+                f"{self.path}: its volume {volume.name} is on"
+                f" {', '.join(self.state.silent)}, which does not respond, so Shoal cannot"
+                " check it for data: try again when the node is up, or remove the node if"
+                " it is lost"
+            )
+        if self.is_known and self.keeps_data and self.wanted_volume != volume:
+            old, new = ("file", "directory") if volume.is_file else ("directory", "file")
+            yield (
+                f"{self.path} is a {new}, but volume {volume.name} has it as a {old}, with data"
+                f" of the app. Rename the {new} and its bind to give it a new volume; the old"
+                " one keeps its data"
+            )
+
+
+def _is_valid(content: Content) -> bool:
+    return _DIGEST.fullmatch(content.digest) is not None and (
+        not content.image
+        or (is_uploaded(content.image) and content_digest(content.image) == content.digest)
+    )

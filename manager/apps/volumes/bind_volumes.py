@@ -1,0 +1,118 @@
+"""Finds the volumes that back an app's bind mounts, and the nodes that have them. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.records.versions import current_specs, stored_versions
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
+from manager.orchestration.scheduler.volume_claims import report_of
+from manager.view import View, primary_of
+from shoal.model.apps.bind_records import AppBinds, BindVolume
+from shoal.model.apps.project_binds import bind_path, file_images
+from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.objects import Node
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.local_volumes import volume_mounts
+from shoal.model.volumes.locations import VolumeClaim
+
+
+def bind_volumes(specs: Iterable[ServiceSpec]) -> dict[str, str]:
+    """Return the names of the volumes that these specs mount for binds, by path."""
+    mounts = (mount for spec in specs for mount in volume_mounts(spec))
+    return {bind_path(mount): mount.source for mount in mounts if bind_path(mount)}
+
+
+def known_volumes(view: View, app: str) -> dict[str, BindVolume]:
+    """Return the app's volumes that a service mounts or a node has, by path."""
+    record = view.keyed(AppBinds, app)
+    stored = record.volumes if record is not None else {}
+    known = {path: volume for path, volume in stored.items() if _exists(view, volume.name)}
+    for path, name in bind_volumes(current_specs(view, app).values()).items():
+        is_recorded = path in stored and stored[path].name == name
+        known[path] = stored[path] if is_recorded else BindVolume(name=name)
+    return known
+
+
+def _exists(view: View, volume: str) -> bool:
+    return any(claim.volume == volume for claim in view.all_keyed(VolumeClaim)) or any(
+        volume in report_of(view, node.id).local for node in view.nodes()
+    )
+
+
+def taken_names(view: View, app: str) -> set[str]:
+    """Return the volume names in use for anything other than this app's binds."""
+    specs = [service.spec for service in view.services()]
+    specs += [
+        spec for version in view.all_keyed(AppVersion) for spec in version.services.values()
+    ]
+    names = {
+        mount.source
+        for spec in specs
+        for mount in volume_mounts(spec)
+        if app_of(spec.labels) != app or not bind_path(mount)
+    }
+    for record in view.all_keyed(AppBinds):
+        if record.id != AppBinds.id_for(app):
+            names.update(volume.name for volume in record.volumes.values())
+    return names
+
+
+def nodes_with(view: View, volume: str) -> list[Node]:
+    """Return the nodes that have, or will create, an up-to-date copy of a volume.
+
+    Of a replicated volume that is only the primary: no other node can read its files.
+    """
+    ids = {claim.node_id for claim in view.all_keyed(VolumeClaim) if claim.volume == volume}
+    for service in view.services():
+        if any(mount.source == volume for mount in volume_mounts(service.spec)):
+            tasks = view.tasks_of_service(service.id)
+            ids.update(task.node_id for task in tasks if task.node_id and not task.ended)
+    outdated = outdated_copies(view)
+    return [
+        node
+        for node in view.nodes()
+        if node.id in ids or volume in report_of(view, node.id).local
+        if (node.id, volume) not in outdated and primary_of(view, volume) in (None, node.id)
+    ]
+
+
+def admin_images(view: View, app: str) -> tuple[str, ...]:
+    record = view.keyed(AppBinds, app)
+    return record.admin_images if record is not None else ()
+
+
+def record_changes(
+    view: View,
+    app: str,
+    volumes: Mapping[str, BindVolume],
+    uploaded_by_admin: Iterable[str],
+    now: datetime,
+) -> Iterator[Change]:
+    """Yield the change that updates an app's bind record and prunes unused entries."""
+    stored = view.keyed(AppBinds, app)
+    specs = [
+        spec for version in stored_versions(view, app) for spec in version.services.values()
+    ]
+    specs += current_specs(view, app).values()
+    in_use, mounted = (
+        {image for spec in specs for image in file_images(spec)},
+        bind_volumes(specs),
+    )
+    kept = {
+        path: volume
+        for path, volume in (stored.volumes.items() if stored is not None else ())
+        if path in mounted or _exists(view, volume.name)
+    }
+    record = replace(
+        stored or AppBinds(id=AppBinds.id_for(app), created_at=now),
+        volumes={**kept, **volumes},
+        admin_images=tuple(sorted(in_use & {*admin_images(view, app), *uploaded_by_admin})),
+    )
+    if not record.volumes and not record.admin_images:
+        yield from (Delete(stored),) if stored is not None else ()
+    elif record != stored:
+        record = replace(record, updated_at=now)
+        yield Create(record) if stored is None else Update(record)

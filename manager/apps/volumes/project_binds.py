@@ -1,0 +1,217 @@
+"""Resolves the bind mounts of the project directory for a plan or a deploy.
+
+See `shoal.model.apps.project_binds`, and "Binds of the project's folder" in
+docs/design/project-binds.md.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
+from manager.apps.compose.conversion import convert
+from manager.apps.intents.target import BindOutcome, chosen_services
+from manager.apps.records.versions import current_specs
+from manager.apps.volumes import bind_notices
+from manager.apps.volumes.bind_contents import Root
+from manager.apps.volumes.bind_images import ReusableImages
+from manager.apps.volumes.bind_layout import Layout, layout_of
+from manager.apps.volumes.bind_mounts import BindMounts, Images, seeds_of
+from manager.apps.volumes.bind_volumes import bind_volumes, known_volumes, taken_names
+from manager.apps.volumes.folder_sources import (
+    Document,
+    deployed_sources,
+    travelling_sources,
+    with_relative_sources,
+)
+from manager.apps.volumes.seed_states import VolumeState, volume_states
+from manager.control.operations import Operations
+from shoal.common.aio.pacing import paced
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.names import service_key
+from shoal.model.apps.project_binds import BindRoot
+from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import mounts_in
+from shoal.model.errors import InvalidArgument
+from shoal.model.spec.service import ServiceSpec
+
+_Use = tuple[ServiceSpec, ProjectBind]
+
+
+class ProjectBinds:
+    """Converts a deploy request's project, turning its relative bind mounts into mounts."""
+
+    def __init__(
+        self, operations: Operations, ask: AskAgent, app: str, request: DeployRequest
+    ) -> None:
+        self._view = view = operations.memory
+        self._ask = ask
+        self._app = app
+        self._request = request
+        self._current = current_specs(view, app)
+        self._known = known_volumes(view, app)
+        self._reusable = ReusableImages(operations, app, ask)
+        self._states: dict[str, VolumeState] = {}
+
+    async def roots(self) -> list[BindRoot]:
+        """Return the project paths that the client must scan for files to upload."""
+        _, layout, roots = await self._survey(await self._document(has_files=True))
+        return [
+            BindRoot(
+                path=path,
+                volume=root.volume.name if root.volume is not None else "",
+                excluded=_outermost(layout.volumes_below(path)),
+                is_new=root.volume is not None and not root.state.exists,
+                is_written=root.state.may_be_written,
+                known=tuple(sorted(root.reusable)),
+            )
+            for path, root in roots.items()
+        ]
+
+    async def resolved(self) -> tuple[AppSpec, BindOutcome]:
+        """Return the app with bind mounts added to the selected services' specs."""
+        document = await self._document(has_files=bool(self._request.binds))
+        app, layout, roots = await self._survey(document)
+        if refusals := [refusal for root in roots.values() for refusal in root.refusals()]:
+            raise InvalidArgument.listing(refusals)
+        volumes = {path: v for path, root in roots.items() if (v := root.wanted_volume)}
+        images = {path: root.images for path, root in roots.items()}
+        mounts = BindMounts(app.name, Layout({**layout.volumes, **volumes}), images)
+        chosen = self._chosen(app)
+        lines = dict(
+            line
+            for service in chosen.values()
+            for line in bind_notices.bind_lines(self._view, app, service, mounts, roots)
+        )
+        notices = [line for line, is_changed in lines.items() if is_changed]
+        details = [line for line, is_changed in lines.items() if not is_changed]
+        for root in roots.values():
+            notices += bind_notices.silence_notices(root)
+            details += bind_notices.changed_notices(root)
+        uploads = (content.image for root in roots.values() for content in root.contents)
+        outcome = BindOutcome(
+            volumes=volumes,
+            admin_images=() if caller_is_limited() else tuple(filter(None, uploads)),
+            not_uploaded=tuple(path for path, root in roots.items() if root.lacks_upload),
+            released=frozenset(
+                volume.name
+                for path, volume in self._known.items()
+                if path not in layout.volumes and not self._states[volume.name].may_be_written
+            ),
+            details=tuple(details),
+            risks=tuple(self._risks(app, roots)),
+        )
+        services = {**app.services, **{key: mounts.added_to(s) for key, s in chosen.items()}}
+        return replace(app, services=services, notices=(*app.notices, *notices)), outcome
+
+    def _chosen(self, app: AppSpec) -> dict[str, AppService]:
+        keys = chosen_services(app, self._request)
+        return {key: service for key, service in app.services.items() if key in keys}
+
+    async def _document(self, *, has_files: bool) -> Document:
+        """Return the document with project paths made relative.
+
+        If the client sends no files, absolute paths remain paths on the host.
+        """
+        document, origin = self._request.document, self._request.origin
+        if origin is None:
+            return document
+        if has_files:
+            sources = await travelling_sources(
+                self._view, self._ask, self._app, document, origin.directory
+            )
+        else:
+            sources = deployed_sources(document, origin.directory, self._current.values())
+        return with_relative_sources(document, origin.directory, sources)
+
+    async def _survey(self, document: Document) -> tuple[AppSpec, Layout, dict[str, Root]]:
+        view, request = self._view, self._request
+        self._states = await volume_states(
+            view, [volume.name for volume in self._known.values()], self._ask
+        )
+        mounted = bind_volumes(self._current.values())
+        # A service of an inactive profile keeps running, and may write at any time.
+        inactive = set(map(service_key, request.inactive_services))
+        in_use = bind_volumes(s for s in self._current.values() if short_name(s) in inactive)
+        written = frozenset(in_use).union(
+            path
+            for path, volume in self._known.items()
+            if (state := self._states[volume.name]).is_written
+            or (state.silent and path in mounted)
+        )
+        app = await asyncio.to_thread(
+            convert, self._app, document, request.files, request.images, written
+        )
+        has_binds = any(service.binds for service in app.services.values())
+        taken = taken_names(view, self._app) if has_binds else ()
+        layout = layout_of(app, self._known, written, taken)
+        new = {volume.name for volume in layout.volumes.values()} - self._states.keys()
+        self._states |= await volume_states(view, new, self._ask)
+        users: dict[str, list[_Use]] = defaultdict(list)
+        chosen = self._chosen(app)
+        for key in sorted(app.services, key=lambda key: key not in chosen):
+            for bind in app.services[key].binds:
+                for path in layout.roots([bind]):
+                    users[path].append((app.services[key].spec, bind))
+        paths = layout.roots(bind for service in chosen.values() for bind in service.binds)
+        roots = {
+            path: await self._root(layout, path, users[path]) async for path in paced(paths)
+        }
+        return app, layout, roots
+
+    async def _root(self, layout: Layout, path: str, uses: Sequence[_Use]) -> Root:
+        """Collect the state of a bound project path; `uses` lists selected services first."""
+        volume = layout.volumes.get(path)
+        name = volume.name if volume is not None else ""
+        state = self._states.get(name, VolumeState())
+        sharing = [s for s in self._current.values() if name in bind_volumes([s]).values()]
+        current = self._current_images(uses, name, sharing)
+        preferred = (current.tracked, current.untracked) if current is not None else ()
+        specs = [*(spec for spec, _ in uses), *sharing]
+        return Root(
+            path=path,
+            service=uses[0][0],
+            volume=volume,
+            state=state,
+            is_known=volume is not None and volume == self._known.get(path),
+            is_writable=any(not bind.read_only for _, bind in uses),
+            must_exist=any(bind.must_exist and bind.path == path for _, bind in uses),
+            current=current,
+            reusable=await self._reusable.for_path(preferred, name, state, specs),
+            local=self._request.binds.get(path),
+        )
+
+    def _current_images(
+        self, uses: Sequence[_Use], volume: str, sharing: Sequence[ServiceSpec]
+    ) -> Images | None:
+        """Return the uploaded images now mounted for a path; None if it is not mounted."""
+        running = [(self._current[s.name], bind) for s, bind in uses if s.name in self._current]
+        if volume:
+            return seeds_of([*(spec for spec, _ in running), *sharing]).get(volume)
+        for spec, bind in running:
+            for mount in mounts_in(spec):
+                if mount.type == "image" and mount.target == bind.target:
+                    return Images.of(mount)
+        return None
+
+    def _risks(self, app: AppSpec, roots: Mapping[str, Root]) -> Iterator[RiskyChange]:
+        for root in roots.values():
+            yield from bind_notices.root_risks(root)
+        former = {
+            volume.name: path
+            for path, volume in self._known.items()
+            if self._states[volume.name].may_be_written
+        }
+        for service in self._chosen(app).values() if former else ():
+            yield from bind_notices.takeover_risks(self._view, service, app, former)
+
+
+def _outermost(paths: Mapping[str, str]) -> tuple[str, ...]:
+    return tuple(
+        path for path in paths if not any(path.startswith(f"{other}/") for other in paths)
+    )
