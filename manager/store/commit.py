@@ -20,6 +20,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 import msgspec
 
+from manager.keyed_kinds import Lifetime, Owner, kinds_of
 from manager.store import activity_log, keys
 from manager.store.codec import encode, encode_object
 from manager.store.kv import (
@@ -314,10 +315,8 @@ def _keys_of(obj: StoredObject, key: bytes) -> Iterable[bytes]:
     if isinstance(obj, Node):
         yield keys.describe_key(obj.id).encode()
         yield keys.routes_key(obj.id).encode()
-        yield keys.volumes_key(obj.id).encode()
-        yield keys.volume_details_key(obj.id).encode()
-        yield keys.replication_key(obj.id).encode()
-        yield keys.mesh_report_key(obj.id).encode()
+        for kind in kinds_of(Owner.NODE, Lifetime.OWNER):
+            yield (keys.ROOT + kind.record.id_for(obj.id)).encode()
         yield keys.session_key(obj.id).encode()
         yield keys.applied_key(obj.id).encode()
 

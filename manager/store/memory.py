@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from manager.keyed_kinds import KINDS
 from manager.store import keys
 from manager.store.codec import RoutesRecord, TaskRecord, decode, join_task
 from manager.store.election import Leader
-from manager.store.keyed_kinds import KEYED_KINDS
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -63,7 +63,7 @@ _PARTS: dict[str, type] = {
     "spec": ServiceSpec,
     "usage": StoreUsage,
     **_OBJECT_TYPES,
-    **{kind.table: kind for kind in KEYED_KINDS},
+    **{kind.record.table: kind.record for kind in KINDS},
 }
 KEPT_PREFIXES = tuple(f"{keys.ROOT}{table}".encode() for table in _PARTS)
 """Memory ignores keys that begin with none of these, such as guard keys."""

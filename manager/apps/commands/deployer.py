@@ -33,7 +33,7 @@ from manager.apps.records.service_source import Applied, DeployedProject, Servic
 from manager.apps.records.settings import read_settings
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.version_notes import noting
-from manager.apps.records.versions import current_specs, rollback_version, stored_versions
+from manager.apps.records.versions import current_specs, rollback_version
 from manager.apps.render.image_pinning import ImagePinner, with_credentials
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.recording import followed_version, new_rollout, recording
@@ -44,6 +44,7 @@ from manager.apps.volumes.volume_options import changed_volumes
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
 from manager.control.store_writer import ATTEMPTS
+from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.replication.notices import app_notices
 from manager.store.codec import encode_object
 from manager.store.tables import Tables, tables_of
@@ -53,14 +54,11 @@ from shoal.common.clock import Clock, monotonic
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest, Plan, Progress, RollbackRequest
-from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.compose_files import app_owner
-from shoal.model.apps.domains import AppDomains
-from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.apps.settings import AppSettings, VersionSources, without_values
+from shoal.model.apps.settings import without_values
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Create, Group, Update
 from shoal.model.defaults import heartbeat_interval
@@ -342,20 +340,8 @@ def _state_of(view: View, target: Target) -> tuple[object, ...]:
         *view.configs(),
     ]
     named = [stored for stored in objects if stored.name in names]
-    placement = view.keyed(AppPlacement, app.name)
-    addresses = view.keyed(AddressPlan, app.name)
-    return (
-        current_specs(view, app.name),
-        stored_versions(view, app.name),
-        named,
-        addresses,
-        placement,
-        view.keyed(AppSettings, app.name),
-        view.keyed(AppDomains, app.name),
-        sorted(
-            (kept.number, kept.version) for kept in view.all_keyed(VersionSources, app.name)
-        ),
-    )
+    records = {record.id: record.version for record in records_of(view, PLAN_INPUTS, app.name)}
+    return current_specs(view, app.name), named, records
 
 
 def _first_batch(steps: list[ObjectStep]) -> tuple[list[ObjectStep], bool]:

@@ -17,17 +17,13 @@ from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.networks import users_of
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
+from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps import AppRemoval
-from shoal.model.apps.address_plan import AddressPlan
-from shoal.model.apps.bind_records import AppBinds
-from shoal.model.apps.compose_files import ComposeFiles, app_owner
-from shoal.model.apps.domains import AppDomains
-from shoal.model.apps.records import AppEdits, AppOrigin, VersionNote
-from shoal.model.apps.settings import AppSettings, VersionSources
+from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import longest_stop_time, secret_and_config_ids
@@ -35,7 +31,6 @@ from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Config, Network, Secret, Service
-from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore
 
 STOP_SECONDS = 30.0
@@ -135,20 +130,10 @@ class AppRemover:
 
     def _history_deletion(self, volumes: AppVolumes) -> tuple[Group, None]:
         view, app = self._memory, self._app
-        records = (
-            *stored_versions(view, app),
-            *view.all_keyed(VersionNote, app),
-            view.keyed(ComposeFiles, app_owner(app)),
-            view.keyed(AppOrigin, app),
-            view.keyed(AppRollout, app),
-            view.keyed(AppSettings, app),
-            *view.all_keyed(VersionSources, app),
-            view.keyed(AppEdits, app),
-            view.keyed(AppDomains, app),
-            None if known_volumes(view, app) else view.keyed(AppBinds, app),
-            view.keyed(AddressPlan, app),
-        )
-        deletions = (Delete(item) for item in records if item)
+        kinds = kinds_of(Owner.APP, Lifetime.HISTORY, Lifetime.OWNER)
+        if not known_volumes(view, app):
+            kinds += kinds_of(Owner.APP, Lifetime.VOLUMES)
+        deletions = map(Delete, records_of(view, kinds, app))
         changes = (*deletions, *volumes.record_changes(self._clock.now()))
         return Group(changes, f"app {app} removed"), None
 

@@ -2,19 +2,19 @@
 
 from collections.abc import Iterable
 
+from manager.keyed_kinds import APP_HISTORY, Lifetime, Owner, kinds_of, owners_of
 from manager.orchestration.control_loop import (
     service_rules,
 )
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
-from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.compose_files import ComposeFiles
-from shoal.model.apps.records import AppEdits, AppOrigin
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.objects import (
     Cluster,
     Config,
+    KeyedObject,
     Node,
     Secret,
     Service,
@@ -78,30 +78,27 @@ def payloads(event: Event, view: View) -> Iterable[str]:
 
 
 def all_apps(view: View) -> Iterable[str]:
-    records = (
-        *view.all_keyed(AppOrigin),
-        *view.all_keyed(AppEdits),
-        *view.all_keyed(AddressPlan),
-    )
-    apps = [version.app for version in view.all_keyed(AppVersion)]
-    return dict.fromkeys((*apps, *(record.id.partition("/")[2] for record in records)))
+    records = (record for kind in APP_HISTORY for record in view.all_keyed(kind.record))
+    return owners_of(records, APP_HISTORY)
 
 
-@on_change_of(Service, AppVersion)
+@on_change_of(Service, *(kind.record for kind in APP_HISTORY))
 def changed_app(event: Event, view: View) -> Iterable[str]:
-    """Wake an app whose version changed, or that may have lost a service."""
+    """Wake an app whose history changed, or that may have lost a service."""
     del view
     if isinstance(event.before, Service) and (app := app_of(event.before.spec.labels)):
         return (app,)
-    return (event.object.app,) if isinstance(event.object, AppVersion) else ()
+    if isinstance(event.object, KeyedObject):
+        return owners_of((event.object,), APP_HISTORY)
+    return ()
 
 
 def file_owners(view: View) -> Iterable[str]:
-    return [files.id.partition("/")[2] for files in view.all_keyed(ComposeFiles)]
+    return owners_of(view.all_keyed(ComposeFiles), kinds_of(Owner.SERVICE, *Lifetime))
 
 
-@on_change_of(Service, AppVersion, ComposeFiles)
+@on_change_of(Service, ComposeFiles)
 def file_owner(event: Event, view: View) -> Iterable[str]:
-    """Recheck all stored Compose files when a service or app version is deleted."""
-    is_gone = event.after is None and isinstance(event.before, Service | AppVersion)
+    """Recheck the Compose files of all services when some are stored or a service goes."""
+    is_gone = event.after is None and isinstance(event.before, Service)
     return file_owners(view) if is_gone or isinstance(event.after, ComposeFiles) else ()

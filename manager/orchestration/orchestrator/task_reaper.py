@@ -4,7 +4,7 @@ The task history limit is per slot (per node for global services), also for jobs
 the slot's active task. If the restart policy has `max_attempts`, enough ended tasks are kept to
 count them. `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
 agent will report again; `replaced_secret_or_config` is keyed by the secret's or config's id,
-`removed_app` by the app's name, `unowned_files` by their owner.
+`removed_app` by the app's name, `unowned_files` by service.
 """
 
 from collections.abc import Iterable, Sequence
@@ -12,12 +12,10 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.keyed_kinds import APP_HISTORY, records_of
 from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
 from manager.view import View
-from shoal.model.apps.address_plan import AddressPlan
-from shoal.model.apps.compose_files import ComposeFiles
-from shoal.model.apps.records import AppEdits, AppOrigin
-from shoal.model.apps.settings import VersionSources
+from shoal.model.apps.compose_files import ComposeFiles, service_owner
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
@@ -148,13 +146,7 @@ def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if view.services_of_app(key):
         return NOTHING
     if not view.all_keyed(AppVersion, key):
-        records = (
-            view.keyed(AppOrigin, key),
-            view.keyed(AppEdits, key),
-            view.keyed(AddressPlan, key),
-            *view.all_keyed(VersionSources, key),
-        )
-        changes = tuple(Delete(record) for record in records if record is not None)
+        changes = tuple(map(Delete, records_of(view, APP_HISTORY, key)))
         return Decision(groups=(Group(changes, "the app was removed"),)) if changes else NOTHING
     histories: dict[str, list[AppVersion]] = {}
     for version in view.all_keyed(AppVersion):
@@ -174,16 +166,12 @@ def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def unowned_files(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete the Compose files of an app or a service that is gone."""
+    """Delete the Compose files of a service that is gone."""
     del now, ids
-    files, (kind, _, name) = view.keyed(ComposeFiles, key), key.partition("/")
-    if kind == "app":
-        is_owned = bool(view.services_of_app(name) or view.all_keyed(AppVersion, name))
-    else:
-        is_owned = view.service(ServiceID(name)) is not None
-    if files is None or is_owned:
+    files = view.keyed(ComposeFiles, service_owner(key))
+    if files is None or view.service(ServiceID(key)) is not None:
         return NOTHING
-    return Decision(groups=(Group((Delete(files),), f"their {kind} was removed"),))
+    return Decision(groups=(Group((Delete(files),), "their service was removed"),))
 
 
 def _orphaned(task: Task, why: str, now: datetime) -> Task:

@@ -5,10 +5,14 @@ import asyncio
 import pytest
 
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.orchestration.orchestrator.task_reaper import KEPT_STACKS
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.versions import AppVersion
+from shoal.model.changes import Delete
 from shoal.model.errors import NotFound
+from shoal.model.objects import KeyedObject
+from shoal.model.rollouts import AppRollout
 from shoal.model.stack_labels import APP_LABEL
 from tests.builders import make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
@@ -82,3 +86,31 @@ async def test_history_of_removed_docker_stacks_is_limited(shop: AppCluster) -> 
         await asyncio.sleep(1)
     stacks = {f"ci{number}" for number in range(2, KEPT_STACKS + 2)}
     assert {version.app for version in shop.memory.all_keyed(AppVersion)} == {"shop", *stacks}
+
+
+def stored_ids(shop):
+    return {item.id for item in shop.memory.objects() if isinstance(item, KeyedObject)}
+
+
+@simulated
+async def test_app_without_services_and_versions_leaves_no_record(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web"), app="shop2")
+    others = stored_ids(shop)
+    await shop.deploy(project(web="web"), origin=ProjectOrigin(directory="/shop"))
+    await shop.manager.operations.services.remove("shop_web")
+    await shop.manager.write(*map(Delete, shop.memory.all_keyed(AppVersion, "shop")))
+    await asyncio.sleep(60)
+    assert stored_ids(shop) == others
+
+
+@simulated
+async def test_progress_of_a_rollout_is_no_input_of_a_plan(shop: AppCluster) -> None:
+    document = project(db="slow", web=after("slow", "db"))
+    deploy = asyncio.create_task(shop.deploy(document))
+    await asyncio.sleep(5)
+    inputs = records_of(shop.memory, PLAN_INPUTS, "shop")
+    rollout = shop.memory.keyed(AppRollout, "shop")
+    await asyncio.sleep(45)
+    assert shop.memory.keyed(AppRollout, "shop") != rollout
+    assert records_of(shop.memory, PLAN_INPUTS, "shop") == inputs != []
+    await deploy

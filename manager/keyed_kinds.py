@@ -1,0 +1,212 @@
+"""The kinds of `KeyedObject` that managers store, each with its owner and lifetime. Pure.
+
+To add a kind, add a row to `KINDS`. A key is `<table>/<owner>`, unless a comment gives the part
+after the table.
+"""
+
+from collections.abc import Iterable
+from enum import Enum, auto
+
+from msgspec import Struct
+
+from manager.view import View
+from shoal.model.access.records import (
+    AccessSettings,
+    AppImages,
+    AppUser,
+    DashboardDomain,
+    DeployerImages,
+    DeployerSidecar,
+    EndedSession,
+    OidcEmailTrust,
+    OidcProvider,
+    PrivateRouteNames,
+    SignInLink,
+    User,
+)
+from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.address_plan import AddressPlan
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
+from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.lifecycle import OneOff, ServiceStop
+from shoal.model.apps.network_demand import NetworkDemand
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
+from shoal.model.apps.settings import AppSettings, VersionSources
+from shoal.model.apps.versions import AppVersion
+from shoal.model.autoscaling.records import ServiceScale
+from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
+from shoal.model.canary.records import Canary
+from shoal.model.ingress.certificates import (
+    AcmeAccount,
+    Certificate,
+    CertificateOrder,
+    CertificateRenewal,
+    IngressCA,
+)
+from shoal.model.ingress.settings import ExposedPorts, IngressSettings
+from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
+from shoal.model.objects import KeyedObject
+from shoal.model.plugins import ClusterPlugin
+from shoal.model.public_addresses import NodeAddresses
+from shoal.model.releases import ClusterFormat
+from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication
+from shoal.model.replication.requests import VolumeRequest
+from shoal.model.rollouts import AppRollout
+from shoal.model.sidecars import NamespaceOwners
+from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
+from shoal.model.volumes.locations import (
+    AnonymousVolumes,
+    HostMountVolume,
+    NodeVolumeDetails,
+    NodeVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+)
+
+
+class Owner(Enum):
+    """What a record belongs to."""
+
+    CLUSTER = auto()
+    APP = auto()
+    SERVICE = auto()
+    TASK = auto()
+    NETWORK = auto()
+    NODE = auto()
+    VOLUME = auto()
+
+
+class Lifetime(Enum):
+    """When a record is deleted."""
+
+    OWNER = auto()
+    """When a user removes its app or node."""
+    HISTORY = auto()
+    """When a user removes its app, or the app has neither services nor versions left."""
+    VOLUMES = auto()
+    """When a user removes its app, unless volumes that need the record are kept."""
+    CUSTOM = auto()
+    """Only the code of its feature deletes it."""
+
+
+class Kind(Struct, frozen=True):
+    """A stored kind.
+
+    Attributes:
+        prefix: what its keys have between the table and the owner.
+        is_numbered: an owner has several, keyed `<owner>/<number>`.
+        affects_plans: a change of the record makes a deploy plan of its app stale.
+    """
+
+    record: type[KeyedObject]
+    owner: Owner
+    lifetime: Lifetime
+    prefix: str = ""
+    is_numbered: bool = False
+    affects_plans: bool = True
+
+
+KINDS = (
+    Kind(AppVersion, Owner.APP, Lifetime.HISTORY, is_numbered=True),
+    Kind(VersionNote, Owner.APP, Lifetime.HISTORY, is_numbered=True),
+    Kind(VersionSources, Owner.APP, Lifetime.HISTORY, is_numbered=True),
+    Kind(AddressPlan, Owner.APP, Lifetime.HISTORY),
+    Kind(AppEdits, Owner.APP, Lifetime.HISTORY),
+    Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),
+    Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
+    Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(AppDomains, Owner.APP, Lifetime.OWNER),
+    Kind(AppSettings, Owner.APP, Lifetime.OWNER),
+    Kind(AppBinds, Owner.APP, Lifetime.VOLUMES),
+    Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),
+    Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
+    Kind(AppImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(AppRestore, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(ComposeFiles, Owner.SERVICE, Lifetime.CUSTOM, prefix=service_owner("")),
+    Kind(ServiceStop, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(ServiceScale, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(OneOff, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(DeployerSidecar, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(AnonymousVolumes, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(ExposedPorts, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(NamespaceOwners, Owner.TASK, Lifetime.CUSTOM),
+    Kind(NetworkDemand, Owner.NETWORK, Lifetime.CUSTOM),
+    Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeReplication, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeAddresses, Owner.NODE, Lifetime.CUSTOM),
+    Kind(ConstraintWaivers, Owner.NODE, Lifetime.CUSTOM),
+    Kind(OutdatedCopy, Owner.NODE, Lifetime.CUSTOM),  # <node>/<volume>
+    Kind(DiscardedCopy, Owner.NODE, Lifetime.CUSTOM),  # <node>/<uid>
+    Kind(HostMountVolume, Owner.VOLUME, Lifetime.CUSTOM),
+    Kind(ReplicatedVolume, Owner.VOLUME, Lifetime.CUSTOM),
+    Kind(VolumeRequest, Owner.VOLUME, Lifetime.CUSTOM),
+    Kind(VolumeClaim, Owner.VOLUME, Lifetime.CUSTOM),  # <service name>/<slot>.<volume>
+    Kind(VolumeBackupRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
+    Kind(ClusterFormat, Owner.CLUSTER, Lifetime.CUSTOM),  # format
+    Kind(Alert, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
+    Kind(AlertChannel, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
+    Kind(AlertSettings, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(AlertSilence, Owner.CLUSTER, Lifetime.CUSTOM),  # <what it matches>
+    Kind(AccessSettings, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(User, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
+    Kind(DashboardDomain, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(SignInLink, Owner.CLUSTER, Lifetime.CUSTOM),  # <digest of its code>
+    Kind(AppUser, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
+    Kind(OidcProvider, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(OidcEmailTrust, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(EndedSession, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
+    Kind(DeployerImages, Owner.CLUSTER, Lifetime.CUSTOM),  # <repository, percent-encoded>
+    Kind(BackupSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
+    Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(VolumeHold, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
+    Kind(IngressSettings, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(Certificate, Owner.CLUSTER, Lifetime.CUSTOM),  # <source>/<digest of its names>
+    Kind(CertificateOrder, Owner.CLUSTER, Lifetime.CUSTOM),  # <domain>
+    Kind(CertificateRenewal, Owner.CLUSTER, Lifetime.CUSTOM),  # acme/<digest of its names>
+    Kind(AcmeAccount, Owner.CLUSTER, Lifetime.CUSTOM),  # <digest of the directory's URL>
+    Kind(ClusterPlugin, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
+    Kind(IngressCA, Owner.CLUSTER, Lifetime.CUSTOM),  # root
+    Kind(MeshSettings, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(MeshMember, Owner.CLUSTER, Lifetime.CUSTOM),  # <mesh address>
+)
+
+
+def kinds_of(owner: Owner, *lifetimes: Lifetime) -> tuple[Kind, ...]:
+    """Return an owner's kinds that have one of the lifetimes."""
+    return tuple(kind for kind in KINDS if kind.owner is owner and kind.lifetime in lifetimes)
+
+
+APP_HISTORY = kinds_of(Owner.APP, Lifetime.HISTORY)
+PLAN_INPUTS = tuple(kind for kind in kinds_of(Owner.APP, *Lifetime) if kind.affects_plans)
+
+
+def records_of(view: View, kinds: Iterable[Kind], owner: str) -> list[KeyedObject]:
+    """Return one owner's records of these kinds."""
+    found: list[KeyedObject] = []
+    for kind in kinds:
+        if kind.is_numbered:
+            found += view.all_keyed(kind.record, kind.prefix + owner)
+        elif (record := view.keyed(kind.record, kind.prefix + owner)) is not None:
+            found.append(record)
+    return found
+
+
+def owners_of(records: Iterable[KeyedObject], kinds: Iterable[Kind]) -> list[str]:
+    """Return the owners of those records that are of one of the kinds, each once."""
+    prefixes = {kind.record.id_for(kind.prefix): kind for kind in kinds}
+    owners = (
+        (record.id.rpartition("/")[0] if kind.is_numbered else record.id).removeprefix(prefix)
+        for record in records
+        for prefix, kind in prefixes.items()
+        if record.id.startswith(prefix)
+    )
+    return list(dict.fromkeys(owners))
