@@ -90,6 +90,7 @@ class AppCluster:
         self.manager = manager
         self.memory = manager.memory
         self.release: int | None = 1
+        self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
         self.agent_version = __version__
         self.events: list[DeployEvent] = []
@@ -205,6 +206,8 @@ class AppCluster:
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)
                 name = image_of(task.service_spec).partition(":")[0]
+                if self.completes_jobs and task.job_iteration is not None:
+                    name = "once"
                 if name == "third-try":
                     tries = len(self.memory.tasks_of_service(task.service_id))
                     name = "crash" if tries < 3 else "once"
