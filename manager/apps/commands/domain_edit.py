@@ -39,6 +39,12 @@ async def domain_change(
 ) -> DomainEdit:
     """Check the request, and choose the service and the port of added domains."""
     routes = parse_domains(request.add)
+    for route in routes:  # only new ones: a stored one must still parse, to be removed
+        if {"", ".", ".."} & set(route.path.split("/")[1:]):
+            raise InvalidArgument(
+                f"no request can match {route.name}: write its path without //, /./ and /../",
+                field="Add",
+            )
     removed = frozenset(route.name for route in parse_domains(request.remove))
     if not routes and not removed:
         raise InvalidArgument("name a domain to add or to remove", field="Add")

@@ -10,11 +10,13 @@ from manager.apps.records.manual_edits import edits_of, undone_edits
 from manager.apps.specs.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.view import View
+from shoal.model.apps.domains import label_routes, own_routes, served_domains
 from shoal.model.apps.names import built_image_name, service_key
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of, is_job, mounts_in
 from shoal.model.objects import Service
+from shoal.model.shoal_labels import flag_domains
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
 
@@ -33,6 +35,7 @@ def deploy_risks(
         mounts = data_mounts(old.spec, adopted_paths(view, old)) if old is not None else {}
         if step.action is Action.REMOVE:
             risks += _removal(step.spec, mounts, steps)
+            risks += _lost_domains(view, step.spec, steps)
             continue
         risks += _shared_with_others(step, writers)
         if old is not None:
@@ -132,6 +135,27 @@ def _removal(
         else:
             continue
         yield service_risk(RiskKind.VOLUME_DETACHED, spec, text)
+
+
+def _lost_domains(
+    view: View, spec: ServiceSpec, steps: Sequence[ServiceStep]
+) -> Iterator[RiskyChange]:
+    """Warn if a removed service has domains that the project's files do not show."""
+    app = app_of(spec.labels)
+    in_files = () if flag_domains(spec.labels) else own_routes(spec.labels)
+    after: dict[str, ServiceSpec | None] = {
+        service.spec.name: service.spec for service in view.services_of_app(app)
+    }
+    after |= {step.spec.name: step.spec_change[1] for step in steps}
+    served = served_domains(filter(None, after.values()))
+    for route in label_routes(spec.labels):
+        if route not in in_files and route.name not in served:
+            text = (
+                f"it is removed, and no service will serve its domain {route.name}. To move the"
+                f" domain, run `shoal domain add {route.name} --app {app} --service SERVICE`"
+                " once that service exists"
+            )
+            yield service_risk(RiskKind.DOMAIN_LOST, spec, text)
 
 
 def _writers_outside(view: View, app: str) -> dict[Storage, str]:

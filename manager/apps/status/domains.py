@@ -43,6 +43,7 @@ def domains_of_app(view: View, app: str) -> list[DomainStatus]:
         if own and caller_apps():  # a message may name another app's service
             own = ["one of its routes does not work: ask an admin for `shoal ingress status`"]
         rows += [replace(row, problem="; ".join(own)) for row in _of_service(service)]
+    keys = {short_name(service.spec) for service in view.services_of_app(app)}
     served = {(row.service, row.name) for row in rows}
     rows += [
         DomainStatus(
@@ -52,7 +53,12 @@ def domains_of_app(view: View, app: str) -> list[DomainStatus]:
             port=domain.port,
             source=DomainSource.ADDED,
             dns=_UNCHECKED,
-            problem=f"service {domain.service} does not have it now: run `shoal deploy`",
+            problem=(
+                f"service {domain.service} does not have it now: run `shoal deploy`"
+                if domain.service in keys
+                else f"service {domain.service} no longer exists: move the domain with"
+                " `shoal domain add --service`, or remove it"
+            ),
         )
         for domain in added_domains(view, app)
         if (domain.service, domain.name) not in served

@@ -7,6 +7,7 @@ from manager.monitoring.problems import cluster, hosts, ingress, volume_backups,
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
+from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.replicated_volumes import replication_problems
@@ -69,6 +70,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *volume_backups.backup_risks(view, facts),
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, broken),
+        *unserved_domains(view),
         *ingress.missing_ingress(view),
         *ingress.failing_routes(
             view, facts, broken | {route.service for route in facts.routes}

@@ -4,13 +4,15 @@
 The others are its *own*: from the Compose file, or from `shoal deploy --domain`.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
 
 from shoal.model.ingress.domain_label import DOMAIN_LABEL, DomainRoute, parse_routes
+from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import KeyedObject
 from shoal.model.shoal_labels import ADDED_DOMAINS
+from shoal.model.spec.service import ServiceSpec
 
 
 class AddedDomain(Struct, frozen=True, kw_only=True, gc=False):
@@ -53,3 +55,15 @@ def label_routes(labels: Mapping[str, str]) -> tuple[DomainRoute, ...]:
 def own_routes(labels: Mapping[str, str]) -> tuple[DomainRoute, ...]:
     added = labels.get(ADDED_DOMAINS, "").split(",")
     return tuple(route for route in label_routes(labels) if route.name not in added)
+
+
+def served_domains(specs: Iterable[ServiceSpec]) -> set[str]:
+    """Return the domains, with their paths, that any label of these services routes."""
+    return {
+        name
+        for spec in specs
+        for name in (
+            *(route.name for route in label_routes(spec.labels)),
+            *(url.partition("://")[2] for url in urls_of(spec)),
+        )
+    }

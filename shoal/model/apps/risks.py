@@ -30,6 +30,7 @@ class RiskKind(StrEnum):
     VOLUME_SHARED = "volume-shared"
     VOLUME_DETACHED = "volume-detached"
     UNTRACKED_FILES = "untracked-files"
+    DOMAIN_LOST = "domain-lost"
     DRAIN = "drain"
 
 

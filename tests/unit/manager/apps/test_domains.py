@@ -12,6 +12,7 @@ from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import history
 from manager.apps.status import domains as listing
+from manager.monitoring.problems.domains import unserved_domains
 from manager.store.tables import tables_of
 from shoal.common.compose.without_folder import KeptReader
 from shoal.model.api.app_settings import SettingsChange
@@ -169,7 +170,7 @@ async def test_adding_a_domain_to_another_service_moves_it(cluster: AppCluster) 
     assert (domains(cluster), domains(cluster, "api")) == ("", "a.test:81")
     await cluster.deploy(project(web="one"), remove_orphans=True)
     (row,) = listing.domains_of_app(cluster.memory, APP)
-    assert "service api does not have it now" in row.problem
+    assert "service api no longer exists" in row.problem
     await cluster.remover.remove()
     assert not cluster.memory.all_keyed(AppDomains)
 
@@ -212,3 +213,53 @@ async def test_list_compares_dns_records_with_the_nodes(cluster: AppCluster) -> 
     assert "remove those AAAA records" in checks["b.test"].message
     assert "Create DNS A records for one or more of 10.0.0.1" in checks["d.test"].message
     assert "shoal ingress on" in found.domains[0].problem
+
+
+@simulated
+async def test_domain_of_a_removed_service_is_a_risk_and_then_a_problem(cluster: AppCluster):
+    def problems() -> list[str]:
+        return [problem.title for problem in unserved_domains(cluster.memory)]
+
+    lost = "it is removed, and no service will serve its domain a.test."
+    await cluster.deploy(project(web=web(domain="file.test:80")))
+    await change(cluster, "a.test")
+    assert not problems()
+    await cluster.deploy(project(site=web()), remove_orphans=True)
+    assert f"warning: service web: {lost}" in cluster.notices
+    assert "file.test" not in cluster.notices
+    assert problems() == ["No service of shop serves a.test"]
+    await change(cluster, "a.test", service="site")
+    assert not problems()
+    await cluster.rollback(1)
+    assert f"warning: service site: {lost}" in cluster.notices
+    await change(cluster, remove=("a.test",))
+    assert not problems()
+
+
+@simulated
+async def test_edit_that_renames_a_service_names_its_domain(cluster: AppCluster):
+    written = await deploy_text(cluster, "services: {web: {image: one}}")
+    await change(cluster, "a.test")
+    editor = Editor(cluster.memory, [cluster.service("web")], APP, written)
+    edit = editor.edit(replace(editor.source(), text="services: {site: {image: one}}"))
+    deployer = Deployer(cluster.manager.operations, cluster.manager.clock, cluster.answer)
+    assert [risk.kind for risk in (await deployer.dry_run(edit.target)).risks] == [
+        "domain-lost"
+    ]
+
+
+@simulated
+async def test_domain_that_the_new_service_has_in_its_file_is_not_lost(cluster: AppCluster):
+    await cluster.deploy(project(web=web()))
+    await change(cluster, "a.test")
+    await cluster.deploy(project(site=web(domain="a.test:80")), remove_orphans=True)
+    assert "warning" not in cluster.notices
+    assert not list(unserved_domains(cluster.memory))
+
+
+@simulated
+async def test_path_that_no_request_can_match_is_refused(cluster: AppCluster):
+    await cluster.deploy(project(web=web()))
+    for path in ("/../x", "/x/.", "//x"):
+        assert "no request can match" in await refusal(cluster, f"a.test{path}")
+    assert (await change(cluster, "a.test/.well-known/")).succeeded
