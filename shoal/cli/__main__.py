@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from shoal import __version__
 from shoal.cli.help.parser import Parser
+from shoal.common.error_text import printable_lines
 from shoal.common.pki.system_certificates import without_system_certificates
 
 
@@ -214,7 +215,7 @@ def _run(run: Callable[[argparse.Namespace], int], arguments: argparse.Namespace
         code = run(arguments)
         sys.stdout.flush()
     except ClusterError as error:
-        print(f"shoal: {error}", file=sys.stderr)
+        print(f"shoal: {printable_lines(str(error))}", file=sys.stderr)
         return 1
     except BrokenPipeError:
         # The output pipe was closed (`| head`). Redirect it, or Python would fail again when it

@@ -22,6 +22,12 @@ def printable(message: str) -> str:
     return "".join(char if char.isprintable() else _escaped(char) for char in text)
 
 
+def printable_lines(message: str) -> str:
+    """Escape control characters, but keep the lines, indentation and length of a message."""
+    text = message.replace("\r\n", "\n")
+    return "".join(c if c.isprintable() or c in "\n\t" else _escaped(c) for c in text)
+
+
 def shortened(message: str) -> str:
     """Return the message, with the middle cut out if it is very long."""
     if len(message) <= MAX_LENGTH:

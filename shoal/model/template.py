@@ -89,6 +89,11 @@ def expand(text: str, context: Context, functions: Functions = MappingProxyType(
     return "".join((*pieces, text[end:].lstrip(_SPACE) if trims_next else text[end:]))
 
 
+def as_literal(text: str) -> str:
+    """Return a template that expands to the text itself."""
+    return text.replace("{{", '{{"{{"}}')
+
+
 def _check_length(length: int, text: str) -> None:
     """Limit the result size: a short template can repeat a long label many times."""
     if length > _MAX_EXPANDED:

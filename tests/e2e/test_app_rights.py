@@ -110,6 +110,7 @@ def test_token_uses_the_everyday_commands_on_its_app(world: World) -> None:
         == "owntext" * 3
     )
     assert "owntext" in shoal("logs")
+    assert "w1" in shoal("node", "ls")
     assert "owntext" in shoal("run", "web", "cat", "/run/secrets/key")
     assert OWN in shoal("status")
     assert "kiosk-ci" in shoal("history")

@@ -101,9 +101,11 @@ def shoal(cluster, tmp_path_factory):
 def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
     script = "cat > /data/index.html; wget -qO- db; cat /run/secrets/key"
     script += "; echo $COLOR $SIZE >&2; exit 7"
-    done = shoal.run("run", "-e", "SIZE=2", "db", "sh", "-c", script, stdin=b"rows,", status=7)
+    done = shoal.run(
+        "run", "-e", "SIZE={{.Task.Slot}}{{", "db", "sh", "-c", script, stdin=b"rows,", status=7
+    )
     assert done.stdout == b"rows,open sesame"
-    assert done.stderr == b"blue 2\n"
+    assert done.stderr == b"blue {{.Task.Slot}}{{\n"
     assert "nothing" in shoal("run", "daily_web", "nothing", status=127)
     assert "a second time on volume daily_data" in shoal("run", "db", status=1)
     eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])

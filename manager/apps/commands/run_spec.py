@@ -6,7 +6,7 @@ import shlex
 from msgspec.structs import replace
 
 from manager.apps.rollout.service_stops import server_run
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.specs.spec_entries import container_of, entry_for
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, is_stopped
@@ -151,7 +151,7 @@ def _container(
         labels={**own.labels, RUN_OF_LABEL: service.spec.name},
         command=command,
         args=args,
-        env=(*env, *request.env),
+        env=(*env, *(entry_for(*variable.split("=", 1)) for variable in request.env)),
         user=request.user or own.user,
         dir=request.workdir or own.dir,
         tty=request.tty,

@@ -18,7 +18,7 @@ from shoal.model.container import HealthConfig
 from shoal.model.errors import InvalidArgument
 from shoal.model.linux import capability
 from shoal.model.spec.task import ContainerSpec, DNSConfig, Privileges, Ulimit
-from shoal.model.template import Context, expand
+from shoal.model.template import Context, as_literal, expand
 
 _SWARM_PLACEHOLDER = re.compile(r"\.(Service|Node|Task)\.")
 
@@ -87,7 +87,7 @@ def _with_foreign_braces_quoted(value: Element, context: Context) -> str:
     except InvalidArgument:
         if _SWARM_PLACEHOLDER.search(text):
             value.notice("passed on as it is: not all of its {{...}} are Swarm's placeholders")
-        return text.replace("{{", '{{"{{"}}')
+        return as_literal(text)
     return text
 
 

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
+from shoal.model.template import as_literal
 
 
 def container_of(spec: ServiceSpec) -> ContainerSpec:
@@ -25,7 +26,7 @@ def environment_of(spec: ServiceSpec) -> dict[str, str]:
 
 def entry_for(name: str, value: str) -> str:
     """Return an entry whose value is plain text, even if it looks like a Swarm template."""
-    return f"{name}={value}".replace("{{", '{{"{{"}}')
+    return f"{name}={as_literal(value)}"
 
 
 def with_entries(spec: ServiceSpec, entries: Mapping[str, str | None]) -> ServiceSpec:

@@ -122,7 +122,7 @@ async def _until_created(events: AsyncIterator[RunEvent]) -> RunEvent:
                 return event
             if monotonic() > quiet_until:
                 show(f"{event.node}: {event.message}" if event.node else event.message)
-    raise Unavailable("the manager has stopped responding; the command was not run")
+    raise Unavailable("lost the connection to the manager; the command was not run")
 
 
 @contextmanager
@@ -154,6 +154,6 @@ async def _until_ended(events: AsyncIterator[RunEvent], has_started: asyncio.Eve
             if event.exit_code is not None:
                 return event
     raise Unavailable(
-        "the manager has stopped responding, so the command's result is unknown; if it still"
+        "lost the connection to the manager, so the command's result is unknown; if it still"
         " runs, it is stopped within two minutes"
     )

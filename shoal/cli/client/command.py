@@ -30,9 +30,10 @@ from shoal.cli.client.endpoint import (
 )
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.relay import relay
+from shoal.cli.client.revocation import check_not_revoked
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
-from shoal.model.errors import FailedPrecondition, first_of
+from shoal.model.errors import FailedPrecondition, Unavailable, first_of
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
 
@@ -117,7 +118,12 @@ async def connect(endpoint: Endpoint) -> AsyncIterator[Client]:
             _local_socket(endpoint) as socket,
             aclosing(Client(endpoint.url, socket)) as client,
         ):
-            yield client
+            try:
+                with first_error():
+                    yield client
+            except Unavailable as error:
+                await check_not_revoked(client, endpoint, error)
+                raise
 
 
 @contextmanager

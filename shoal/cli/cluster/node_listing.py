@@ -18,7 +18,7 @@ from shoal.model.api.live_state import ClusterRow, NodeRow, StateChange
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.problems import Problem
 from shoal.model.api.shoal_routes import LIVE_STATE, MESH_STATUS
-from shoal.model.errors import Internal, NotFound, Unavailable
+from shoal.model.errors import Internal, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.mesh_health.findings import MeshFinding
 from shoal.model.mesh_health.pairs import FEW_PAIRS, round_trip_text, route_text
@@ -31,7 +31,7 @@ _UNKNOWN = "-"
 
 
 class NodeOverview(FullJSON, frozen=True, kw_only=True):
-    """A cluster's nodes, sorted by name. `mesh` is None if the cluster has none."""
+    """A cluster's nodes, sorted by name. `mesh` is None if there is none that the user sees."""
 
     cluster: ClusterRow
     nodes: tuple[NodeRow, ...]
@@ -71,7 +71,7 @@ async def read_overview(client: Client) -> NodeOverview:
 async def _read_mesh(client: Client) -> MeshHealth | None:
     try:
         status = await client.get(MESH_STATUS.path(), MeshStatus, query={"mtu": "1"})
-    except NotFound:  # a manager before version 0.3
+    except (NotFound, PermissionDenied):  # a manager before 0.3, or a user limited to apps
         return None
     return health_of(status) if status.subnet else None
 

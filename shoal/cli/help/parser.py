@@ -8,6 +8,7 @@ from typing_extensions import override
 
 from shoal.cli.help.examples import examples_of
 from shoal.cli.help.synonyms import SYNONYMS
+from shoal.common.error_text import printable_lines
 from shoal.model.formats.wording import did_you_mean
 
 Groups = Mapping[str, Sequence[str]]
@@ -55,6 +56,7 @@ class Parser(argparse.ArgumentParser):
 
     @override
     def error(self, message: str) -> NoReturn:
+        message = printable_lines(message)
         self.exit(2, f"{self.prog}: error: {message}\nSee '{self.prog} --help'.\n")
 
     @override

@@ -2,6 +2,7 @@
 
 import argparse
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -25,9 +26,9 @@ from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.model.api.app_settings import SettingsList, VariablesChange
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
-from shoal.model.apps.settings import check_variable_name
+from shoal.model.apps.settings import check_variable, check_variable_name
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.formats.text_encoding import decode_text
+from shoal.model.formats.text_encoding import decode_text, has_byte_order_mark
 from shoal.model.formats.wording import ago, did_you_mean
 
 _HIDDEN = "********"
@@ -82,11 +83,12 @@ def parse_assignments(words: Sequence[str]) -> dict[str, str]:
     """Return the values by name. Errors repeat no word, since it may be a password."""
     if len(words) == 1 and "=" not in words[0]:
         check_variable_name(words[0])
-        text = decode_text(read_value(), "the value")
+        text = _value_text(read_value())
         if not text:
             raise InvalidArgument(
                 f"standard input has no value for {words[0]}: write KEY= for an empty one"
             )
+        check_variable(words[0], text)
         return {words[0]: text}
     values: dict[str, str] = {}
     for position, word in enumerate(words, 1):
@@ -99,6 +101,14 @@ def parse_assignments(words: Sequence[str]) -> dict[str, str]:
         if values.setdefault(name, value) != value:
             raise InvalidArgument(f"{name} is given twice, with different values")
     return values
+
+
+def _value_text(content: bytes) -> str:
+    """Decode a value. Unlike in a file, a null byte or a CR stands for itself."""
+    if not has_byte_order_mark(content):
+        with suppress(UnicodeDecodeError):
+            return content.decode()
+    return decode_text(content, "the value")
 
 
 def _unset(arguments: argparse.Namespace) -> int:

@@ -6,6 +6,7 @@ refused with a hint to save it as UTF-8.
 """
 
 import codecs
+from contextlib import suppress
 
 from shoal.model.errors import InvalidArgument
 
@@ -48,10 +49,12 @@ def _decode(content: bytes, name: str, replace: bool) -> str:
                 raise InvalidArgument(
                     f"{name} is marked as {called} but cannot be decoded: save it as UTF-8"
                 ) from error
+    errors = "replace" if replace else "strict"
     if (found := _guess_utf16(content)) is not None:
-        return content.decode(found, errors="replace")
+        with suppress(UnicodeDecodeError):  # the guess was wrong
+            return content.decode(found, errors)
     try:
-        return content.decode(errors="replace" if replace else "strict")
+        return content.decode(errors=errors)
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
         raise InvalidArgument(

@@ -62,3 +62,11 @@ def test_closed_pipe_exits_without_a_traceback() -> None:
     )
     os.close(write_end)
     assert (done.returncode, done.stderr) == (128 + signal.SIGPIPE, b"")
+
+
+def test_error_escapes_control_characters_of_an_argument(capsys):
+    assert cli.main(["env", "import", "missing\x1b[2J"]) == 1
+    assert "cannot read missing\\x1b[2J" in capsys.readouterr().err
+    with pytest.raises(SystemExit):
+        cli.main(["env", "ls", "--", "\x1b[2J"])
+    assert "\x1b" not in capsys.readouterr().err

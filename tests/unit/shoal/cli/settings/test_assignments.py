@@ -29,7 +29,12 @@ def test_wrong_arguments_are_refused_without_repeating_them(words, message):
 
 @pytest.mark.parametrize(
     ("content", "value"),
-    [(b"word\n", "word"), ("größe\r\n".encode("utf-16"), "größe"), (b"a\nb\n", "a\nb\n")],
+    [
+        (b"word\n", "word"),
+        (b"a\rb", "a\rb"),
+        ("größe\r\n".encode("utf-16"), "größe"),
+        (b"a\nb\n", "a\nb\n"),
+    ],
 )
 def test_single_name_takes_its_value_from_standard_input(monkeypatch, content, value):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
@@ -39,4 +44,11 @@ def test_single_name_takes_its_value_from_standard_input(monkeypatch, content, v
 def test_empty_standard_input_is_no_value(monkeypatch):
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"\n")))
     with pytest.raises(InvalidArgument, match="no value for KEY"):
+        parse_assignments(["KEY"])
+
+
+@pytest.mark.parametrize("content", [b"a\0b", b"a\0b\0", b"\0a", b"ab\0"])
+def test_null_byte_on_standard_input_is_refused(monkeypatch, content):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(content)))
+    with pytest.raises(InvalidArgument, match="has a null character"):
         parse_assignments(["KEY"])

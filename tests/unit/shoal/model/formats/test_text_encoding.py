@@ -50,3 +50,7 @@ def test_bare_cr_line_endings_are_converted_and_crlf_is_kept() -> None:
 def test_no_break_space_gets_a_hint() -> None:
     assert "no-break space" in no_break_space_hint("a\u00a0b")
     assert no_break_space_hint("a b") == ""
+
+
+def test_null_byte_in_text_that_is_no_utf_16_is_kept() -> None:
+    assert decode_text(b"a\0b", "f") == "a\0b"
