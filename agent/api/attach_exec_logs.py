@@ -30,6 +30,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.timestamps import parse_datetime
 from shoal.model.api import docker_routes
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.errors import ClusterError, Conflict, InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_integer
 from shoal.model.logs.options import log_details
@@ -102,6 +103,13 @@ class StreamHandlers:
     async def _attach(
         self, client: Client, container: Container, options: AttachOptions
     ) -> None:
+        before = container.state
+
+        def is_starting() -> bool:
+            """A short process can end before its start is recorded."""
+            state = container.state
+            return not (before.running or state.error) and state.started_at == before.started_at
+
         try:
             attachment = await self._engine.attach(container)
         except (ClusterError, ConnectionError) as error:
@@ -109,9 +117,12 @@ class StreamHandlers:
             return
         self._engine.lifecycle.publish(container, "attach")
         if await copy_streams(client, attachment, options):
+            # To `shoal run`, a connection that ends before its command means lost output.
+            is_one_off = RUN_OF_LABEL in container.record.config.labels
             with contextlib.suppress(TimeoutError):  # it closed its output but still runs
-                async with asyncio.timeout(_EXIT_SECONDS):
-                    while container.state.running:  # the client requests the exit code next
+                async with asyncio.timeout(None if is_one_off else _EXIT_SECONDS):
+                    # The client requests the exit code next.
+                    while is_starting() or container.state.running:
                         await container.next_change()
 
     async def _send_logs(
