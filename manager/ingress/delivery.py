@@ -27,6 +27,7 @@ from shoal.model.ingress.certificates import Certificate, CertificateOrder, KeyP
 from shoal.model.ingress.delivery import ROUTING_ID, Routing
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import Node, Service, StoredObject, Task
+from shoal.model.rollouts import AppRollout
 
 _log = structlog.get_logger(__name__)
 
@@ -65,6 +66,8 @@ class IngressDelivery:
                 return obj.spec, (is_used or has_sidecars) and holds_requests(obj)
             case ServiceScale() if obj.is_closed or not obj.replicas:
                 return obj.spec_version
+            case AppRollout() if obj.is_running:
+                return obj.uid
             case Node():
                 return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
             case AccessSettings() | Canary() | DashboardDomain() | ServiceStop():

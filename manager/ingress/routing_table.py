@@ -8,7 +8,6 @@ from collections.abc import Sequence
 
 import msgspec
 
-from manager.ingress.canary_routes import CanaryRoutes
 from manager.ingress.domain_ownership import (
     Routed,
     dashboard_domain,
@@ -24,6 +23,7 @@ from manager.ingress.middlewares_and_services import (
     Definitions,
     qualified,
 )
+from manager.ingress.version_routes import VersionRoutes
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.ids import ServiceID
@@ -56,7 +56,7 @@ class _TableWriter:
     def __init__(self, view: View, routed: Sequence[Routed]) -> None:
         self._view = view
         self._http = Definitions(view, routed)
-        self._canaries = CanaryRoutes(view, self._http)
+        self._versions = VersionRoutes(view, self._http)
         self._routed = routed
         self._owners = host_owners(routed)
         self._first: dict[tuple[str, str, int], tuple[Service, Router, str]] = {}
@@ -69,7 +69,7 @@ class _TableWriter:
                 http.report(service, problem)
             for router in routes.routers:
                 self._add(service, router)
-        self._canaries.write()
+        self._versions.write()
         sections = {
             "routers": http.routers,
             "services": http.services,
@@ -112,7 +112,7 @@ class _TableWriter:
                 options["tls"] = {}
             name = _router_name(scheme, router, service)
             self._http.routers[name] = options
-            self._canaries.note(name, router, target["service"])
+            self._versions.note(name, router, target["service"])
         if HTTP not in router.schemes:
             self._http.routers[qualified(f"redirect-{router.name}", service)] = {
                 "entryPoints": [HTTP],
@@ -179,7 +179,7 @@ class _TableWriter:
             )
         else:
             self._http.add_servers(shared, self._http.servers(backend))
-            self._canaries.note(_router_name(requests[0], first, owner), first, backend)
+            self._versions.note(_router_name(requests[0], first, owner), first, backend)
         return False
 
 

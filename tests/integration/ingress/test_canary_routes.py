@@ -347,17 +347,16 @@ async def test_sticky_session_keeps_its_old_task_through_a_canary(
         f"services.web.loadbalancer.sticky.cookie{option[0]}": option[1],
         "services.web.loadbalancer.healthcheck.path": "/",
     }
-    await site.serve(labels, share=50, phase="starting")
+    await site.serve(labels, share=50, phase="starting", preview_key=KEY)
     first = await site.send()
     session, task = cookies_of(first), first.headers["Task"]
     await site.change(phase="serving")
     tasks = {(await site.send(Cookie=session)).headers["Task"] for _ in range(8)}
-    assert tasks == {task, NEW}
-    tasks = {
-        (await site.send(path="/new/500", Cookie=session)).headers["Task"] for _ in range(8)
-    }
     assert tasks == {task}
-    on_new = await site.visitor_of("new", Cookie=session)
+    on_new = await site.visitor_of("new")
+    await site.change(generation=1)
+    assert await site.versions(Cookie=f"{session}; {on_new}") == {"new"}
+    assert await site.versions(Cookie=session, **{"Shoal-Preview": KEY}) == {"new"}
     names = [{c.partition("=")[0] for c in text.split("; ")} for text in (session, on_new)]
     assert names[0] & names[1] == {"own"}
 
@@ -425,3 +424,65 @@ async def test_candidate_that_fails_traefiks_health_check_gets_no_request(site: 
         await asyncio.sleep(0.1)
     for method in ("GET", "POST"):
         assert await site.versions(method, Cookie=cookies) == {"old"}
+
+
+async def test_visitor_has_one_version_of_all_services_on_a_domain(site: Site) -> None:
+    api = site.apps.add(routed("shop_api", f"a.test/api:{site.port}"), (OLD,))
+    site.apps.add_canary(api, share=20)
+    await site.serve(share=50)
+    seen = Counter([(await site.send()).headers["Version"] for _ in range(10)])
+    assert seen == {"old": 8, "new": 2}
+    visitors = {version: await site.visitor_of(version) for version in ("old", "new")}
+    for phase, paths in (("serving", "/ /api"), ("promoting", "/ /api"), ("promoted", "/api")):
+        await site.change(phase=phase)
+        for (version, cookies), path in itertools.product(visitors.items(), paths.split()):
+            assert await site.versions("POST", path, Cookie=cookies) == {version}
+
+
+async def test_sticky_session_gets_the_old_version_of_other_services(site: Site) -> None:
+    labels = {"services.web.loadbalancer.sticky.cookie.name": "a`b.c"}
+    await site.serve(labels, share=50, phase="starting")
+    session = cookies_of(await site.send())
+    site.apps.change(phase="serving")
+    api = site.apps.add(routed("shop_api", f"a.test/api:{site.port}"), (OLD,))
+    site.apps.add_canary(api, share=50)
+    await site.load()
+    assert await site.versions(path="/api", Cookie=session) == {"old"}
+    assert await site.versions(Cookie="a`b.c=0123456789abcdef") == {"old", "new"}
+
+
+async def test_update_without_a_canary_keeps_visitors_and_finds_files(site: Site) -> None:
+    for name, path in (("shop_web", ""), ("shop_api", "/api")):
+        site.apps.update(site.apps.add(routed(name, f"a.test{path}:{site.port}"), (OLD,)))
+    await site.load()
+    for version, other in (("old", "new"), ("new", "old")):
+        cookies = await site.visitor_of(version)
+        assert await site.versions(Cookie=cookies) == {version}
+        assert await site.versions("POST", "/api", Cookie=cookies) == {version}
+        assert await site.versions(path=f"/{version}/chunked404/app.js") == {other}
+        for failure in ("404", "crash"):
+            assert await site.versions(path=f"/{version}/{failure}", Cookie=cookies) == {other}
+        assert (await site.send("POST", f"/{version}/404", Cookie=cookies)).status == 404
+        assert (await site.send(path=f"/{version}/500", Cookie=cookies)).status == 500
+    missing = await site.send(path="/both/404/app.js")
+    assert (missing.status, "Version" in missing.headers) == (404, True)
+
+
+async def test_update_without_a_canary_passes_a_large_chunked_get(site: Site) -> None:
+    async def chunks() -> AsyncIterator[bytes]:
+        yield bytes((4 << 20) + 1)
+
+    site.apps.update(site.apps.add(routed("shop_web", f"a.test:{site.port}"), (OLD,)))
+    await site.load()
+    assert [(await site.send("GET", "/search", chunks())).status for _ in "12"] == [200, 200]
+
+
+async def test_last_accepted_routes_serve_all_visitors_after_an_update(site: Site) -> None:
+    service = site.apps.add(routed("shop_web", f"a.test:{site.port}"), (OLD,))
+    site.apps.update(service)
+    await site.load()
+    cookies, accepted = await site.visitor_of("old"), site.apps.table().routing
+    site.apps.update(service, OLD)
+    await site.load(with_servers_of(site.apps.table().routing, accepted))
+    assert (await site.send("POST", Cookie=cookies)).status == 200
+    assert (await site.send(path="/both/404", Cookie=cookies)).status == 404

@@ -5,9 +5,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary, CanaryPhase
 from shoal.model.objects import Service
-from tests.builders import make_spec
+from tests.builders import make_spec, make_task
 from tests.unit.manager.ingress.apps import Apps
 
 OLD, NEW = "127.0.0.1", "127.0.0.2"
@@ -39,3 +40,15 @@ class CanaryApps(Apps):
         phase = CanaryPhase(fields.pop("phase", self.canary.phase))
         self.canary = replace(self.canary, phase=phase, **fields)
         self.view.put(self.canary)
+
+    def update(self, service: Service, address: str = NEW, image: str = "app:2") -> Service:
+        """Give a service of a deployed app another image, and one task that runs it."""
+        origin = ProjectOrigin(directory="/shop")
+        self.view.put(AppOrigin(id=AppOrigin.id_for("shop"), origin=origin))
+        spec = replace(service.spec, task_template=make_spec(image=image).task_template)
+        service = replace(service, spec=spec, spec_version=service.spec_version + 1)
+        self.view.put(service)
+        self.view.put(
+            make_task(f"{spec.name}@{address}", service, node="n2", addresses=(address,))
+        )
+        return service

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.ingress.backends import is_routed, routed_ports
 from shoal.model.assignment import RoutedPorts
+from shoal.model.canary.records import CanaryMode
 from shoal.model.ingress.settings import ExposedPorts
 from shoal.model.objects import Service
 from shoal.model.states import TaskState
@@ -69,7 +70,7 @@ def test_share_follows_the_updated_tasks_and_old_visitors_are_assigned_again() -
     apps.view.put(make_task("next", updated, node="n2", addresses=("10.0.0.4",)))
     assert shares(apps) == {("10.0.0.2", "10.0.0.3", OLD): 75, ("10.0.0.4", NEW): 25}
     renamed = apps.table().routing.http["services"].keys() - before
-    assert [name.startswith("old-visitor") for name in renamed] == [True]
+    assert sorted(name[:10] for name in renamed) == ["old-reader", "old-writer"]
 
 
 def test_services_that_share_a_router_are_both_old() -> None:
@@ -95,3 +96,42 @@ def test_candidate_waits_for_the_routed_port_and_is_drained() -> None:
     task = make_task("t", apps.candidate, state=TaskState.STARTING)
     assert routed_ports(apps.view, task) == RoutedPorts(ports=(80,), in_update=True)
     assert is_routed(apps.view, task)
+
+
+def test_update_without_a_canary_is_split_by_its_tasks_also_when_rolled_back() -> None:
+    apps, old = CanaryApps(), ("10.0.0.2", "10.0.0.3", OLD)
+    service = apps.add(labelled("shop_web", "a.test:80"), old)
+    updated = apps.update(service)
+    assert shares(apps) == {old: 75, (NEW,): 25}
+    apps.view.put(replace(service, spec_version=updated.spec_version + 1))
+    assert shares(apps) == {old: 75, (NEW,): 25}
+
+
+@pytest.mark.parametrize(
+    ("name", "image", "labels"),
+    [
+        ("shop_web", "app:1", {}),
+        ("stack_web", "app:2", {}),
+        ("shop_web", "app:2", {"services.web.loadbalancer.sticky.cookie": "true"}),
+        ("shop_web", "app:2", {"services.web.loadbalancer.strategy": "hrw"}),
+    ],
+)
+def test_restarts_stacks_and_sticky_services_are_not_split(name, image, labels) -> None:
+    apps = CanaryApps()
+    apps.update(apps.add(labelled(name, "a.test:80", labels)), image=image)
+    assert shares(apps) == {(OLD, NEW): 100}
+
+
+def test_held_canary_gets_no_visitor_until_the_others_on_its_domain_serve() -> None:
+    apps, _ = cluster(share=10, mode=CanaryMode.HOLD)
+    api = apps.add(labelled("shop_api", "a.test/api:80"))
+    apps.add_canary(api, mode=CanaryMode.HOLD, phase="starting")
+    assert shares(apps) == {(OLD,): 100}
+    apps.change(phase="serving", share=10)
+    assert shares(apps) == {(OLD,): 90, (NEW,): 10}
+
+
+def test_canary_on_another_domain_keeps_its_own_share() -> None:
+    apps, _ = cluster(share=50)
+    apps.add_canary(apps.add(labelled("shop_api", "b.test:80")), share=1)
+    assert shares(apps) == {(OLD,): 50, (NEW,): 50}

@@ -1,23 +1,23 @@
-"""Traefik's routers for services that have a canary. Pure.
+"""Traefik's routers for services that run two versions, in a canary or an update. Pure.
 
 The user's router keeps its name, rule, priority and middlewares, and passes its requests to
 child routers that choose a version. So authentication also covers the preview, a rate limit
 counts all versions together, and the order of routers does not change.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import get_args
 
-from manager.ingress.canary_split import Split, cookie_value
 from manager.ingress.middlewares_and_services import Definitions, qualified
+from manager.ingress.version_split import CanarySplit, Split, update_split
+from manager.ingress.visitor_groups import Choice, VisitorGroup, has_cookie, sharing_domains
 from manager.view import View
+from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import PREVIEW_PARAMETER, Canary
 from shoal.model.ingress.delivery import LOCAL_ENTRY_POINT
 from shoal.model.ingress.probes import PROBE_HEADER, Version, probe_path
 from shoal.model.ingress.routes import HTTP, HTTPS, Router
 
-_ANY = "PathRegexp(`.*`)"
-_READ = "(Method(`GET`) || Method(`HEAD`)) && !HeaderRegexp(`Content-Length`, `[1-9]`)"
 _PAGE_VIEW = "Method(`GET`) && Header(`Sec-Fetch-Dest`, `document`)"
 """A browser opens a page. Unlike `curl`, it follows a redirect and keeps its cookie."""
 _REWRITING = frozenset(
@@ -32,53 +32,81 @@ _REWRITING = frozenset(
 )
 """The middlewares that a probe passes: they change a request, but do not refuse it."""
 
-_Choice = tuple[str, str]
-"""A rule, and the Traefik service for the requests that match it."""
 
-
-class CanaryRoutes:
+class VersionRoutes:
     """Divides the requests of finished routers between old and new versions."""
 
     def __init__(self, view: View, http: Definitions) -> None:
         self._view = view
         self._http = http
         self._canaries = {c.service_id: c for c in view.all_keyed(Canary) if c.is_routed}
-        self._routers: dict[str, tuple[Router, Canary, str]] = {}
+        self._routers: dict[str, tuple[Router, str]] = {}
 
     def note(self, name: str, router: Router, backend: str) -> None:
-        """Record that Traefik's router `name` leads to the tasks of a backend."""
-        if backend not in self._http.origins:
+        """Record that Traefik's router `name` leads to the tasks of a backend.
+
+        Of several backends that share the router, the first with a canary is split.
+        """
+        origin = self._http.origins.get(backend)
+        if origin is None or origin[2].get("server", {}).get("url"):
             return
-        service, _, options = self._http.origins[backend]
-        if service.id in self._canaries and not options.get("server", {}).get("url"):
-            self._routers.setdefault(name, (router, self._canaries[service.id], backend))
+        _, first = self._routers.setdefault(name, (router, backend))
+        if self._canary(backend) and not self._canary(first):
+            self._routers[name] = router, backend
+
+    def _canary(self, backend: str) -> Canary | None:
+        return self._canaries.get(self._http.origins[backend][0].id)
 
     def write(self) -> None:
         """Add the splits. Call it last, when every backend has all its servers."""
-        http, splits = self._http, dict[str, Split]()
-        for name, (_, canary, backend) in self._routers.items():
-            http.used.add(canary.candidate)
-            shared = http.routers[name]["service"]
-            splits[name] = Split(self._view, http, canary, backend, shared)
+        splits = {name: split for name in self._routers if (split := self._split(name))}
+        canaries = {name: s for name, s in splits.items() if isinstance(s, CanarySplit)}
         # Probes use a service's shortest path, with HTTPS if it has that.
-        for name in sorted(splits, key=lambda name: _probe_order(self._routers[name][0])):
-            self._add_probes(name, splits[name])
-        on_domain: dict[str, list[Split]] = {}
-        for name, split in splits.items():
+        for name in sorted(canaries, key=lambda name: _probe_order(self._routers[name][0])):
+            self._add_probes(name, canaries[name])
+        on_domain: dict[str, list[CanarySplit]] = {}
+        for name, canary in canaries.items():
             for host in self._routers[name][0].rule.hosts or ("",):
-                on_domain.setdefault(host, []).append(split)
+                on_domain.setdefault(host, []).append(canary)
+        groups = self._groups({split.backend: split for split in splits.values()})
         for name, split in splits.items():
             hosts = (*self._routers[name][0].rule.hosts, "")
-            self._divide(name, split, [s for host in hosts for s in on_domain.get(host, ())])
+            neighbours = [s for host in hosts for s in on_domain.get(host, ())]
+            self._divide(name, split, groups[split.backend], neighbours)
 
-    def _divide(self, name: str, split: Split, neighbours: Sequence[Split]) -> None:
-        """Give a router its children. A browser sends the same cookies to its `neighbours`."""
-        parent = self._http.routers[name]
-        usual = parent.pop("service")
-        choices = [
-            *_preview_choices(split, neighbours, usual),
-            *_visitor_choices(split, neighbours),
-        ]
+    def _split(self, name: str) -> Split | None:
+        backend, shared = self._routers[name][1], self._http.routers[name]["service"]
+        if (canary := self._canary(backend)) is None:
+            return update_split(self._view, self._http, backend) if backend == shared else None
+        self._http.used.add(canary.candidate)
+        return CanarySplit(self._view, self._http, canary, backend, shared)
+
+    def _groups(self, splits: Mapping[str, Split]) -> dict[str, VisitorGroup]:
+        """Return the group of each backend in `splits`."""
+        services = {name: self._http.origins[name][0] for _, name in self._routers.values()}
+        domains: dict[str, dict[str, set[str]]] = {}
+        for router, backend in self._routers.values():
+            spec = services[backend].spec
+            of_app = domains.setdefault(app_of(spec.labels), {})
+            of_app.setdefault(spec.name, set()).update(host for host, _ in router.rule.targets)
+        groups: dict[str, VisitorGroup] = {}
+        for backend, split in splits.items():
+            if backend not in groups:
+                spec = split.service.spec
+                linked = sharing_domains(spec.name, domains[app_of(spec.labels)])
+                members = {name: s for name, s in services.items() if s.spec.name in linked}
+                divided = (splits[name] for name in members if name in splits)
+                groups |= dict.fromkeys(members, VisitorGroup(self._view, members, divided))
+        return groups
+
+    def _divide(
+        self, name: str, split: Split, group: VisitorGroup, neighbours: Sequence[CanarySplit]
+    ) -> None:
+        """Give a router its children. `neighbours` are the canaries on its domains."""
+        usual = self._http.routers[name].pop("service")
+        choices = list(group.choices(split))
+        if isinstance(split, CanarySplit):
+            choices = [*_preview_choices(split, neighbours, usual), *choices]
         for number, (rule, service) in enumerate(choices):
             self._http.routers[f"choice-{number}!{name}"] = {
                 "parentRefs": [name],
@@ -87,7 +115,7 @@ class CanaryRoutes:
                 "service": service or usual,
             }
 
-    def _add_probes(self, name: str, split: Split) -> None:
+    def _add_probes(self, name: str, split: CanarySplit) -> None:
         """Route `probe_path` to a router's URL on each side, without its authentication."""
         http, service = self._http, split.service
         url, mark = qualified("probe!url", service), qualified("probe!headers", service)
@@ -123,8 +151,8 @@ def _probe_order(router: Router) -> tuple[int, bool, bool]:
 
 
 def _preview_choices(
-    split: Split, neighbours: Sequence[Split], usual: str
-) -> Iterator[_Choice]:
+    split: CanarySplit, neighbours: Sequence[CanarySplit], usual: str
+) -> Iterator[Choice]:
     """Yield the rules of the preview. One key opens all of an app's previews on a domain."""
     if not split.canary.preview_key:
         return
@@ -139,31 +167,5 @@ def _preview_choices(
     yield has_key, split.preview()
     rules = [f"Header(`{PREVIEW_PARAMETER}`, `{key}`)" for key in keys]
     children = (name for s in previews for name in (s.previewer(), s.redirected_previewer()))
-    rules.append(_has_cookie(PREVIEW_PARAMETER, children))
+    rules.append(has_cookie((PREVIEW_PARAMETER,), children))
     yield " || ".join(rules), split.uncounted("new")
-
-
-def _visitor_choices(split: Split, neighbours: Sequence[Split]) -> Iterator[_Choice]:
-    """Yield the rules for all other requests. Only a read may be repeated on old."""
-    if split.share == 0:
-        yield _ANY, split.counted("old") if split.has_old else ""
-        return
-    if split.share == 100:
-        yield _READ, split.new_reader()
-        yield _ANY, split.new_writer()
-        return
-    own = [other for other in neighbours if other.service is split.service]
-    on_new = _has_cookie(
-        split.cookie, (n for s in own for n in (s.new_reader(), s.new_writer()))
-    )
-    yield f"{on_new} && {_READ}", split.new_reader()
-    yield on_new, split.new_writer()
-    yield _has_cookie(split.cookie, (s.old_visitor() for s in own)), split.counted("old")
-    yield _READ, split.weighted("reads", split.new_reader())
-    yield _ANY, split.weighted("writes", split.new_writer())
-
-
-def _has_cookie(name: str, children: Iterable[str]) -> str:
-    """Return a rule for requests whose sticky cookie names one of these services."""
-    values = "|".join(dict.fromkeys(map(cookie_value, children)))
-    return f"HeaderRegexp(`Cookie`, `(^|; *){name}=({values})(;|$)`)"

@@ -1,0 +1,298 @@
+"""Traefik's services that divide one backend's requests between two versions. Pure.
+
+    reads --weights--> old-reader --> old
+          '----------> new-reader --> new, or `again` after a 5xx, or old after a 404
+    writes --weights-> old-writer --> old
+          '----------> new-writer --> new
+
+In an update without a canary, each reader turns to the other side for what its own lacks.
+
+Traefik's sticky cookie is a hash of the chosen child's name. So a child gets another name when
+its visitors must be assigned again, and the cookie's name never changes.
+"""
+
+import hashlib
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+
+from typing_extensions import override
+
+from manager.ingress.backends import servers_of
+from manager.ingress.middlewares_and_services import Definitions
+from manager.orchestration.orchestrator.slots import comparable_template
+from manager.serving import gets_requests, is_deployed_app
+from manager.view import View
+from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import PREVIEW_PARAMETER, Canary, CanaryPhase
+from shoal.model.ingress.probes import Version
+from shoal.model.ingress.routes import NO_SERVICE
+from shoal.model.ingress.traefik_options import Options
+from shoal.model.objects import Service, Task
+from shoal.model.traffic import SideName, side_backend
+
+_MAX_REPEATED_BODY = 4 << 20
+"""Traefik keeps this much of a GET's body in memory to repeat it, and refuses a longer one."""
+_OTHER: Mapping[Version, Version] = {"old": "new", "new": "old"}
+_FORGET_KEY = "canary-forget-key"
+
+
+def cookie_value(child: str) -> str:
+    """Return the sticky cookie's value for a weighted service's child, or a server's URL."""
+    return hashlib.sha256(child.encode()).hexdigest()[:16]
+
+
+class Split(ABC):
+    """The versions behind one backend. Creating it adds their load balancers to `http`.
+
+    Attributes:
+        share: the percentage of new visitors that the new version should get.
+        has_old, has_new: the version has a task that can answer.
+        is_updating: the service's own tasks are being replaced; `updated` of them are new.
+    """
+
+    canary: Canary | None = None
+    share: int
+    updated: int
+    has_old = has_new = is_updating = True
+
+    def __init__(self, http: Definitions, backend: str) -> None:
+        self.backend = backend
+        self.service, self._name, self._options = http.origins[backend]
+        self._http = http
+
+    @abstractmethod
+    def counted(self, side: Version) -> str:
+        """Return the load balancer for a side's visitors."""
+
+    @abstractmethod
+    def reader(self, side: Version, role: str) -> str:
+        """Return a child for a side's requests that the other side may repeat."""
+
+    @abstractmethod
+    def _substitute(self, side: Version) -> str | None:
+        """Return the load balancer that answers in place of a side, if one does."""
+
+    def writer(self, side: Version, role: str) -> str:
+        """Return a child for a side's requests that are never repeated."""
+        own, other = self.counted(side), self._substitute(side)
+        if other is None or "healthCheck" not in self._http.services[own]["loadBalancer"]:
+            return self._alias(role, own)
+        # The other gets the request only while Traefik's health check has taken this side out.
+        return self._add(role, {"failover": {"service": own, "fallback": other}})
+
+    def weighted(
+        self, role: str, cookie: str, children: Mapping[Version, str], share: int
+    ) -> str:
+        """Return a service that assigns a visitor to one of the children."""
+        weights = {children["old"]: 100 - share, children["new"]: share}
+        return self._add(role, _sticky(cookie, weights))
+
+    def sessions(self, side: Version) -> tuple[str, list[str]] | None:
+        """Return the cookie of the user's sticky sessions on a side, and its servers' URLs."""
+        sticky = self._http.services[self.counted(side)]["loadBalancer"].get("sticky")
+        urls = [server["url"] for server in self._http.servers(self.counted(side))]
+        return (sticky["cookie"]["name"], urls) if sticky and urls else None
+
+    def _failover(self, role: str, first: str, fallback: str, *statuses: str) -> str:
+        """Return a service that repeats a request on `fallback` after one of `statuses`.
+
+        Traefik 3.7.1 flushes a chunked response even if it discards it, and so sends status 200
+        without the fallback's headers. The middleware `errors` first makes that response empty.
+        """
+        emptied = f"canary-discard-{'-'.join(statuses)}"
+        self._http.middlewares[emptied] = {
+            "errors": {"status": list(statuses), "service": NO_SERVICE}
+        }
+        quiet = self._alias(f"first-{role}", first)
+        self._http.services[quiet]["middlewares"] = [emptied]
+        errors = {"status": list(statuses), "maxRequestBodyBytes": _MAX_REPEATED_BODY}
+        return self._add(
+            role, {"failover": {"service": quiet, "fallback": fallback, "errors": errors}}
+        )
+
+    def _alias(self, role: str, target: str) -> str:
+        return self._add(role, {"weighted": {"services": [{"name": target}]}})
+
+    def _add(self, role: str, definition: Options) -> str:
+        self._http.services[name := f"{role}!{self.backend}"] = definition
+        return name
+
+
+class UpdateSplit(Split):
+    """The tasks of an update without a canary, such as a rollback. Nothing judges them.
+
+    Its load balancers are named like a canary's, which agents since 0.3 count correctly, and
+    refill during a slow reload.
+    """
+
+    def __init__(self, http: Definitions, backend: str, new: list[Options]) -> None:
+        super().__init__(http, backend)
+        servers = http.servers(backend)
+        self.updated, self.share = len(new), max(1, 100 * len(new) // len(servers))
+        for side, other in _OTHER.items():
+            own = [server for server in servers if (server in new) == (side == "new")]
+            for name in (self.counted(side), self._substitute(other)):
+                http.services[name] = _balancer(http.services[backend], backend, side, own)
+
+    @override
+    def counted(self, side: Version) -> str:
+        return side_backend(side, "update", self.backend)
+
+    @override
+    def reader(self, side: Version, role: str) -> str:
+        # `retry` cannot lead a visitor with a cookie away from a side whose tasks have died.
+        other = self._substitute(side)
+        return self._failover(role, self.counted(side), other, "404", "502-504")
+
+    @override
+    def _substitute(self, side: Version) -> str:
+        return side_backend("again", f"update-{_OTHER[side]}", self.backend)
+
+
+def update_split(view: View, http: Definitions, backend: str) -> UpdateSplit | None:
+    """Return a split if the backend is an app's, and its tasks run different containers."""
+    service, name, options = http.origins[backend]
+    if "sticky" in options or options.get("strategy") == "hrw":  # visitors keep their task
+        return None
+    tasks = [task for task in view.tasks_of_service(service.id) if gets_requests(view, task)]
+    specs = {task.spec_version: task.service_spec for task in tasks}
+    if len(specs) <= 1 or not is_deployed_app(view, app_of(service.spec.labels)):
+        return None
+    running = {n: comparable_template(spec).container_spec for n, spec in specs.items()}
+    wanted = comparable_template(service.spec).container_spec
+    newest = wanted if wanted in running.values() else running[max(running)]
+    updated = [task for task in tasks if running[task.spec_version] == newest]
+    new, own = (servers_of(view, service, name, options, t).entries for t in (updated, tasks))
+    is_mixed = 0 < len(new) < len(own) and own == http.servers(backend)
+    return UpdateSplit(http, backend, new) if is_mixed else None
+
+
+class CanarySplit(Split):
+    """A service and its candidate."""
+
+    canary: Canary
+
+    def __init__(
+        self, view: View, http: Definitions, canary: Canary, backend: str, shared: str
+    ) -> None:
+        """`shared` is the router's backend, which may have tasks of other services too."""
+        super().__init__(http, backend)
+        self.canary = canary
+        self.is_updating = canary.phase is CanaryPhase.PROMOTING
+        updated, candidates = (
+            servers_of(view, self.service, self._name, self._options, tasks)
+            for tasks in _new_tasks(view, self.service, canary)
+        )
+        http.reachable |= candidates.reachable
+        old = [server for server in http.servers(shared) if server not in updated.entries]
+        new = [*updated.entries, *candidates.entries]
+        self.has_old, self.has_new, self.updated = bool(old), bool(new), len(updated.entries)
+        if not new or not canary.share:
+            self.share = 0
+        elif not old:
+            self.share = 100
+        else:
+            self.share = max(canary.share, 100 * self.updated // len(http.servers(shared)))
+        for name in (self.counted("old"), self.counted("again"), self.uncounted("old")):
+            http.services[name] = _balancer(http.services[shared], shared, "old", old)
+        for name in (self.counted("new"), self.uncounted("new")):
+            http.services[name] = _balancer(http.services[shared], shared, "new", new)
+
+    @override
+    def counted(self, side: SideName) -> str:
+        return side_backend(side, self.canary.candidate, self.backend)
+
+    def uncounted(self, side: Version) -> str:
+        """Return the load balancer for previews, probes and files that only old has."""
+        return f"probe!{side}!{self.backend}"
+
+    @override
+    def reader(self, side: Version, role: str) -> str:
+        if (again := self._substitute(side)) is None:
+            return self._alias(role, self.counted(side))
+        guard = self._failover("guard", self.counted(side), again, "500-599")
+        # A page of the old version may ask for files that the new one no longer has.
+        return self._failover(role, guard, self.uncounted("old"), "404")
+
+    @override
+    def _substitute(self, side: Version) -> str | None:
+        return self.counted("again") if side == "new" and self.has_old else None
+
+    @property
+    def _secret(self) -> str:
+        """For the names of the preview's children, which must not reveal the key."""
+        return hashlib.sha256(self.canary.preview_key.encode()).hexdigest()[:32]
+
+    def previewer(self) -> str:
+        """Return the child for holders of the preview key."""
+        return self._alias(f"previewer-{self._secret}", self.uncounted("new"))
+
+    def preview(self) -> str:
+        """Return a service that sets the preview cookie.
+
+        The middleware `headers` would replace the app's own cookies.
+        """
+        return self._add("preview", _sticky(PREVIEW_PARAMETER, {self.previewer(): 1}))
+
+    def redirected_previewer(self) -> str:
+        """Return the child that redirects to the request's URL without the preview key.
+
+        The location is only a query, because a middleware may have rewritten the path.
+        """
+        self._http.middlewares[_FORGET_KEY] = {
+            "redirectRegex": {
+                "regex": rf"^[^?]*\?(.*&)?{PREVIEW_PARAMETER}=[^&]*&?(.*)$",
+                "replacement": "?${1}${2}",
+            }
+        }
+        name = self._alias(f"redirected-{self._secret}", self.uncounted("new"))
+        self._http.services[name]["middlewares"] = [_FORGET_KEY]
+        return name
+
+    def browser_preview(self) -> str:
+        """Return a service that sets the preview cookie, and keeps the key from the app."""
+        children = {self.redirected_previewer(): 1}
+        return self._add("browser-preview", _sticky(PREVIEW_PARAMETER, children))
+
+    def preview_end(self, usual: str) -> str:
+        """Return a service that overwrites the preview cookie."""
+        return self._add("preview-end", _sticky(PREVIEW_PARAMETER, {usual: 1}))
+
+
+def _new_tasks(view: View, service: Service, canary: Canary) -> tuple[list[Task], list[Task]]:
+    """Return the tasks of the new version: the service's own, and the candidate's."""
+    updated = [
+        task
+        for task in view.tasks_of_service(service.id)
+        if canary.phase is CanaryPhase.PROMOTING and task.spec_version > canary.spec_version
+    ]
+    return updated, list(view.tasks_of_service(canary.candidate))
+
+
+def _balancer(usual: Options, name: str, side: Version, servers: list[Options]) -> Options:
+    """Copy a load balancer with other servers.
+
+    With the user's sticky sessions, old keeps its cookie and new gets another, so that after a
+    rollback a visitor returns to the task that has their session.
+    """
+    balancer = {key: value for key, value in usual["loadBalancer"].items() if key != "servers"}
+    if servers:
+        balancer["servers"] = servers
+    if "sticky" in balancer:
+        cookie = balancer["sticky"]["cookie"]
+        own = cookie.get("name") or _default_cookie(name)
+        suffix = "-canary" if side == "new" else ""
+        balancer["sticky"] = {"cookie": cookie | {"name": own + suffix}}
+    return {"loadBalancer": balancer}
+
+
+def _default_cookie(backend: str) -> str:
+    """Return the name that Traefik gives a load balancer's sticky cookie."""
+    text = f"_TRAEFIK_BACKEND_{backend}@file"
+    return f"_{hashlib.sha1(text.encode(), usedforsecurity=False).hexdigest()[:5]}"
+
+
+def _sticky(cookie: str, weights: Mapping[str, int]) -> Options:
+    children = [{"name": name, "weight": weight} for name, weight in weights.items() if weight]
+    options = {"name": cookie, "httpOnly": True, "sameSite": "lax"}
+    return {"weighted": {"services": children, "sticky": {"cookie": options}}}
