@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from agent.runtime.task_controller import ContainerState
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
-from shoal.model.states import TaskState, is_terminal
+from shoal.model.states import WILL_RETRY, TaskState, is_terminal
 
 
 class Step(StrEnum):
@@ -57,8 +57,6 @@ class _Row(msgspec.Struct, frozen=True):
     since: TaskState
     step: Step
 
-
-_RETRY = "will be tried again: "
 
 _FORWARD = (
     _Row(TaskState.NEW, Step.PREPARE),
@@ -138,7 +136,7 @@ def with_progress(status: TaskStatus, progress: str, now: datetime) -> TaskStatu
 
 def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
     """Return the status with the reason for a delay, unless it has a retry error."""
-    if status.state > TaskState.RUNNING or status.message.startswith(_RETRY):
+    if status.state > TaskState.RUNNING or status.message.startswith(WILL_RETRY):
         return status
     if reason == status.err:
         return status
@@ -168,7 +166,7 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
 
 
 def _with_retry(status: TaskStatus, outcome: Outcome, now: datetime) -> TaskStatus:
-    message = f"{_RETRY}{outcome.error}"
+    message = f"{WILL_RETRY}{outcome.error}"
     if status.message == message or is_terminal(status.state):
         return status  # the same error again: nothing new to report
     # Set the error too, because `docker service ps` shows only that.

@@ -38,6 +38,9 @@ ENDED_BY_SHUTDOWN = "ended when its host was shut down"
 ENDED_FOR_VOLUME = "ended so that the volume could be unmounted"
 EXIT_CODE_LOST = "the exit code was lost"
 
+WILL_RETRY = "will be tried again: "
+"""Begins the status message of a task whose agent repeats a failed step."""
+
 
 def is_terminal(state: TaskState) -> bool:
     """Whether the task has ended and will not run again."""

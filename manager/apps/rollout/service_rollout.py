@@ -22,6 +22,7 @@ from manager.apps.specs.readiness import Readiness, trouble_of, update_state
 from manager.apps.specs.service_watch import ServiceWatch, Trouble, is_lack_of_room
 from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
+from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -318,7 +319,13 @@ class ServiceRollout:
         elif watch.trouble is None:
             if watch.is_settled and update_state(service) is UpdateState.ROLLBACK_COMPLETED:
                 await self._writer.clear_rollback(self.step)
-            self.phase = Phase.SUCCEEDED if watch.is_settled else Phase.WATCHING
+            if watch.is_settled:
+                self.phase = Phase.SUCCEEDED
+                self.notices += (
+                    f"node {node} could not start a task of {self.name}, so the task was"
+                    f" replaced: {error}"
+                    for node, error in watch.node_faults(self._view).items()
+                )
             self.show(self._word(watch), task_detail(watch.tasks, service))
         elif _may_roll_back(service):
             await self._writer.roll_back(service)
@@ -391,6 +398,8 @@ class ServiceRollout:
                 if again is not None
                 else ""
             )
+            if again is not None and is_restoring(self._view, service):
+                stands += "; the rollback continues as soon as that version starts"
             return f"{self.name} was rolled back{but}: {stands}"
         if self.phase is Phase.WAITING or self.awaits_canary or self.step.action is Action.KEEP:
             return f"{self.name} was not changed: {stands}"

@@ -19,6 +19,7 @@ from manager.orchestration.orchestrator.slots import (
     why_it_must_leave,
 )
 from manager.replicas import effective_replicas
+from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
 from shoal.model.defaults import Mode, is_job, job_size, mode_of
 from shoal.model.objects import Service, Task
@@ -36,6 +37,7 @@ class Readiness(msgspec.Struct, kw_only=True):
         desired: how many should run or complete.
         coming: tasks that are not running yet; for a job, running tasks too.
         completed: tasks that exited with code 0 and are not restarted.
+        retried: tasks that their node could not start, and that got another try.
         crashed: all other tasks that exited on their own.
         given_up: the `crashed` tasks that the restart policy will not replace.
         lacks_nodes: the service is global, and no node is eligible.
@@ -46,6 +48,7 @@ class Readiness(msgspec.Struct, kw_only=True):
     running: list[Task] = msgspec.field(default_factory=list)
     coming: list[Task] = msgspec.field(default_factory=list)
     completed: list[Task] = msgspec.field(default_factory=list)
+    retried: list[Task] = msgspec.field(default_factory=list)
     crashed: list[Task] = msgspec.field(default_factory=list)
     given_up: list[Task] = msgspec.field(default_factory=list)
 
@@ -107,12 +110,17 @@ def _global_slots(view: View, service: Service) -> list[SlotKey]:
 
 def _add_slot(view: View, found: Readiness, tasks: list[Task]) -> None:
     living = [task for task in tasks if task.wanted and not task.ended]
-    if not living and is_finished(tasks):
+    is_open = any(task.wanted for task in tasks)
+    retried = [t for t in tasks if is_open and is_blamed_on_node(view, t)]
+    found.retried += retried
+    if not living and is_finished(tasks) and not any(task.wanted for task in retried):
         if tasks[-1].status.state is TaskState.COMPLETE:
             found.completed.append(tasks[-1])
             return
         found.given_up.append(tasks[-1])
-    found.crashed.extend(task for task in tasks if ended_by_itself(task))
+    found.crashed.extend(
+        task for task in tasks if ended_by_itself(task) and task not in retried
+    )
     for task in living[-1:]:
         runs = task.status.state is TaskState.RUNNING and why_it_must_leave(view, task) is None
         (found.running if runs and not is_job(task.service_spec) else found.coming).append(task)

@@ -20,11 +20,13 @@ from manager.apps.specs.readiness import (
 )
 from manager.orchestration.orchestrator.slots import (
     creation_order,
+    name_of,
     slot_key_of,
     stopping,
     unreachable,
 )
 from manager.orchestration.scheduler.volume_holds import HELD
+from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
@@ -119,6 +121,14 @@ class ServiceWatch:
         if not self.is_settled:
             self.trouble = self._failure(view, service) or self._stall(view, service, now)
 
+    def node_faults(self, view: View) -> dict[str, str]:
+        """Return why nodes could not start tasks during this rollout, by node name."""
+        return {
+            name_of(node): start_error(task)
+            for task in self.tasks.retried
+            if task.id not in self._old and task.node_id and (node := view.node(task.node_id))
+        }
+
     def restart_clock(self, now: datetime) -> None:
         """Reset the timeout, because the tasks were waiting for another service."""
         self._progress_at = now
@@ -130,6 +140,7 @@ class ServiceWatch:
             for task in view.tasks_of_service(service.id)
             if task.id not in self._old
             and task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
+            and not is_blamed_on_node(view, task)
         ]
         suspects = ended or list(self._crashed.values()) or self.tasks.coming
         if not suspects:

@@ -18,7 +18,7 @@ from shoal.model.objects import (
 )
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
-from shoal.model.states import TaskState
+from shoal.model.states import WILL_RETRY, TaskState
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumes,
@@ -85,6 +85,17 @@ def service_or_tasks(event: Event, view: View) -> Iterable[str]:
     if isinstance(event.object, Task):
         return (*service_of(event.object), *linked) if task_changed(event) else linked
     return (event.object.id, *linked)
+
+
+@on_change_of(Service, Task)
+def service_or_task_status(event: Event, view: View) -> Iterable[str]:
+    """Wake the changed service, or the service of a task that its agent prepares or retries."""
+    del view
+    if not isinstance(task := event.object, Task):
+        return (event.object.id,)
+    status = task.status
+    may_stall = status.state is TaskState.PREPARING or status.message.startswith(WILL_RETRY)
+    return service_of(task) if may_stall else ()
 
 
 def service_of(task: Task) -> Iterable[str]:

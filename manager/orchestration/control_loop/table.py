@@ -36,6 +36,7 @@ from manager.orchestration.control_loop.failing_keys import (
 from manager.orchestration.control_loop.loop import MAX_GROUPS, Row
 from manager.orchestration.control_loop.wake_rules import single_key
 from manager.orchestration.orchestrator import (
+    app_rollbacks,
     canary_ends,
     constraint_enforcer,
     cron_jobs,
@@ -49,6 +50,7 @@ from manager.orchestration.orchestrator import (
     scale_records,
     service_removal,
     sidecar_pairs,
+    stalled_starts,
     stopped_services,
     task_reaper,
 )
@@ -146,6 +148,18 @@ TABLE: tuple[Row, ...] = (
         service_rules.all_services,
         cron_jobs.decide,
         UPDATE_MESSAGE,
+    ),
+    Row(
+        "stalled starts",
+        service_rules.service_or_task_status,
+        service_rules.all_services,
+        stalled_starts.decide,
+    ),
+    Row(
+        "app rollbacks",
+        service_rules.tasks_or_their_node,
+        service_rules.all_services,
+        app_rollbacks.decide,
     ),
     Row(
         "update",

@@ -2,6 +2,8 @@
 
 from datetime import datetime, timedelta
 
+from shoal.model.objects import EPOCH, Task
+
 TOLERATED = timedelta(seconds=2)
 """A smaller clock skew only lengthens a wait by that much."""
 
@@ -9,3 +11,9 @@ TOLERATED = timedelta(seconds=2)
 def is_in_future(recorded: datetime, now: datetime) -> bool:
     """Whether a past event's timestamp is too far ahead to base a timeout on."""
     return recorded > now + TOLERATED
+
+
+def last_change_of(task: Task, now: datetime) -> datetime:
+    """Return when a task or its status last changed, even if its node's clock is wrong."""
+    times = (task.updated_at, task.status.timestamp)
+    return max((time for time in times if not is_in_future(time, now)), default=EPOCH)

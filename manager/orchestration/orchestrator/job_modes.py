@@ -13,6 +13,7 @@ from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import SlotKey, by_slot, is_finished
+from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import first_unmet
@@ -59,7 +60,8 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
     for number in range(1, size.completions + 1):
         slot_key = (number, "")
         tasks = tasks_by_slot.get(slot_key, [])
-        if any(_completed(task) for task in tasks) or is_finished(tasks):
+        is_retried = any(task.wanted and is_blamed_on_node(make.view, task) for task in tasks)
+        if any(_completed(task) for task in tasks) or (is_finished(tasks) and not is_retried):
             yield from _stop_rest(make, tasks)
         elif any(task.wanted for task in tasks):
             active += 1

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.orchestration.orchestrator.app_rollbacks import backoff, is_restoring
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.lost_tasks import (
     awaits_report_until,
@@ -33,6 +34,7 @@ from manager.orchestration.orchestrator.slots import (
 from manager.orchestration.orchestrator.start_first_pairs import is_running, tasks_to_stop
 from manager.orchestration.orchestrator.update_rules import starts_first
 from manager.sidecars import why_owner_is_gone
+from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import longest_stop_time, moves_start_first, restart_rule
@@ -122,8 +124,8 @@ def _finish_replacement(
     living = [task for task in tasks if task.wanted and not task.ended]
     last = max(dead, key=creation_order)
     due = len(living) == 1 and make.is_outdated(living[0]) and not make.is_outdated(last)
-    if due and starts_first(make.view, make.service, slot_key) and may_restart(last, tasks):
-        delay = restart_rule(last.service_spec).delay
+    delay = _restart_delay(make, last, tasks)
+    if due and starts_first(make.view, make.service, slot_key) and delay is not None:
         created = make.create(
             slot_key, living[0], start_first=True, delay=delay, reason=_restart_reason(last)
         )
@@ -170,8 +172,8 @@ def _replace_start_first(
         for task in tasks
         if task.replaces == running.id and ended_by_itself(task) and not make.is_outdated(task)
     ]
-    if not delayed and (not ends or may_restart(ends[-1], tasks)):
-        delay = restart_rule(ends[-1].service_spec).delay if ends else timedelta()
+    delay = _restart_delay(make, ends[-1], tasks) if ends else timedelta()
+    if not delayed and delay is not None:
         reason = f"replaces task {running.id}: {why}"
         changes.append(
             make.create(slot_key, running, start_first=True, delay=delay, reason=reason)
@@ -200,8 +202,7 @@ def _restart(
     """
     newest = max(dead, key=lambda task: (not make.is_outdated(task), creation_order(task)))
     changes: list[Change] = [make.stop(task, "ended") for task in dead]
-    if may_restart(newest, tasks):
-        delay = restart_rule(newest.service_spec).delay
+    if (delay := _restart_delay(make, newest, tasks)) is not None:
         # The delay throttles crash loops, so it is skipped after a reboot.
         has_rebooted = (
             ended_with_host(newest.status.err) and newest.created_at + delay <= make.now
@@ -225,6 +226,17 @@ def _restart(
             if not task.wanted and creation_order(task) > creation_order(newest)
         )
     return [Group(tuple(changes), reason=_restart_reason(newest))]
+
+
+def _restart_delay(make: TaskMaker, ended: Task, tasks: Sequence[Task]) -> timedelta | None:
+    """Return how long the replacement of an ended task waits; None if it gets none."""
+    if ended.wanted and is_blamed_on_node(make.view, ended):
+        return timedelta()
+    if may_restart(ended, tasks) or (
+        start_error(ended) and is_restoring(make.view, make.service)
+    ):
+        return max(restart_rule(ended.service_spec).delay, backoff(make.service, make.now))
+    return None
 
 
 def _restart_reason(task: Task) -> str:

@@ -16,6 +16,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.orchestration.orchestrator.app_rollbacks import RESUMES, is_restoring
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
@@ -32,6 +33,7 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of, starts_first
 from manager.serving import awaits_successor
+from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
@@ -264,6 +266,8 @@ class _Step:
     def _check_slot(self, slot: UpdatedSlot, task: Task) -> tuple[datetime | None, bool]:
         """Return when a new task started or failed (else None), and whether it failed."""
         settled = slot.settled_at
+        if is_blamed_on_node(self._make.view, task):
+            return None, False
         if ended_by_itself(task):
             early = settled is None or self._now < settled + self._rule.monitor
             return settled or self._now, early
@@ -382,7 +386,8 @@ class _Step:
         if self._rule.failure_action is FailureAction.CONTINUE:
             return None
         if self._rollback:
-            message = f"rollback paused {why}"
+            resumes = RESUMES if is_restoring(self._make.view, self._service) else ""
+            message = f"rollback paused {why}{resumes}"
             return self._with_status(UpdateState.ROLLBACK_PAUSED, message, self._progress)
         previous = self._service.previous_spec
         if self._rule.failure_action is FailureAction.ROLLBACK and previous is not None:

@@ -14,9 +14,10 @@ import msgspec
 
 from manager.keyed_kinds import APP_HISTORY, records_of
 from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
+from manager.start_failures import SPARE_TRIES, start_error
 from manager.view import View
 from shoal.model.apps.compose_files import ComposeFiles, service_owner
-from shoal.model.apps.versions import ENGINE_API, AppVersion
+from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
 from shoal.model.ids import ConfigID, IdSource, NodeID, SecretID, ServiceID
@@ -83,6 +84,8 @@ def _history(slot: Sequence[Task], service: Service, limit: int) -> Iterable[Tas
     ended = [task for task in slot if not task.wanted and task.ended]
     keeps_last = not living or (not slot[-1].wanted and ended_by_itself(slot[-1]))
     room = max(keep - living, int(keeps_last))
+    if app_of(service.spec.labels) and ended and start_error(ended[-1]):
+        room = max(room, SPARE_TRIES + 1)  # they record which nodes were tried
     return ended[: max(len(ended) - room, 0)]
 
 

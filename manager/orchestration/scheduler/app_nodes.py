@@ -6,7 +6,7 @@ shares data with another service in the group.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.orchestration.scheduler.filters import Demand
@@ -70,10 +70,17 @@ class AppNodes:
         rules = path_rules(self._view, task.service_spec)
         return any(rule.nodes or rule.lacking for rule in rules) or bool(self._group(task))
 
-    def choose(self, task: Task, refused: Refused, volumes: frozenset[NodeID] | None) -> Choice:
+    def choose(
+        self,
+        task: Task,
+        refused: Refused,
+        volumes: frozenset[NodeID] | None,
+        avoided: Collection[NodeID] = (),
+    ) -> Choice:
         """Return the nodes that the app's placement allows for a task.
 
-        `volumes` are the nodes with the task's volumes, or None if it has none yet.
+        `volumes` are the nodes with the task's volumes, or None if it has none yet. The task
+        leaves an `avoided` node only if its group merely prefers that node.
         """
         spec, rules = current_spec(self._view, task), path_rules(self._view, task.service_spec)
         pins = defaultdict[NodeID, list[PathRule]](list)
@@ -99,7 +106,8 @@ class AppNodes:
                 and (why := self._wait(spec, group, home, refused))
             ):
                 return Choice(wait=why)
-            preferences += [(home,), members]
+            skipped = avoided if group.is_preference else ()
+            preferences += [{home}.difference(skipped), members.difference(skipped)]
         preferences += [rule.nodes for rule in rules if rule.use is not PathUse.PINNED]
         only = None
         for nodes in preferences:

@@ -37,6 +37,7 @@ from manager.orchestration.scheduler.volume_hosts import (
 )
 from manager.serving import awaits_successor, is_down
 from manager.sidecars import shares_namespaces
+from manager.start_failures import avoided_nodes
 from manager.view import View
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.constraints import without_constraints
@@ -202,13 +203,15 @@ class SchedulingPass:
 
     def _choice_of_app(self, task: Task, demand: Demand, filters: Sequence[Filter]) -> Choice:
         refused = partial(self._refused, demand, filters)
+        avoided = avoided_nodes(self._view, task, self._now)
         if not has_local_data(self._view, task):
-            return self._apps.choose(task, refused, None)
+            return self._apps.choose(task, refused, None, avoided)
         required = self._volumes.required(task, spreads=_spreads(task, demand))
         return self._apps.choose(
             task,
             lambda node: refused(node) or self._volumes.why_outdated(task, node),
             frozenset.intersection(*required.values()) if required else None,
+            avoided,
         )
 
     def _refused(self, demand: Demand, filters: Sequence[Filter], host: NodeID) -> str:
@@ -321,7 +324,9 @@ class SchedulingPass:
             tree.count(
                 (n, self._load.tasks_of(n.id, service) - leaving.get(n.id, 0)) for n in up
             )
-        candidates = _rotated(nodes, tasks[0])
+        avoided = avoided_nodes(self._view, tasks[0], self._now)
+        preferred = (node for node in _rotated(nodes, tasks[0]) if node.id not in avoided)
+        last_resort = (node for node in nodes if node.id in avoided)
         enough = len(self._nodes) if readers else ENOUGH_NODES
         refusals: list[str] = []
 
@@ -333,9 +338,10 @@ class SchedulingPass:
 
         for position, task in enumerate(tasks):
             node = tree.pop_best()
-            if node is None:
-                tree.add_all(list(islice(filterfalse(refused, candidates), enough)))
-                node = tree.pop_best()
+            for candidates in (preferred, last_resort):
+                if node is None:
+                    tree.add_all(list(islice(filterfalse(refused, candidates), enough)))
+                    node = tree.pop_best()
             if node is None:
                 why = explain(refusals)
                 for waiting in tasks[position:]:

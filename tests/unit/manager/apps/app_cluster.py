@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.removal import AppRemover
@@ -96,6 +97,8 @@ class AppCluster:
         self.events: list[DeployEvent] = []
         self.node_files = NodeFiles(manager.memory)
         self.registry_headers: list[str] = []
+        # Returns the status that a task gets instead of starting, if any.
+        self.start_fault: Callable[[Task], TaskStatus | None] = lambda _: None
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
         manager.ask_agent = self.answer
         self.remover = AppRemover(manager.operations, manager.clock, APP)
@@ -205,6 +208,9 @@ class AppCluster:
                 self._agents.create_task(self._live(task, ((seconds, TaskState.SHUTDOWN),)))
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)
+                if (fault := self.start_fault(task)) is not None:
+                    self._agents.create_task(self.report(task, fault, delay=0.1))
+                    continue
                 name = image_of(task.service_spec).partition(":")[0]
                 if self.completes_jobs and task.job_iteration is not None:
                     name = "once"
@@ -224,10 +230,15 @@ class AppCluster:
             error = _ERRORS.get(state, "")
             if state is present.status.state is TaskState.STARTING:
                 error = _CLOSED_PORTS.get(image_of(task.service_spec).partition(":")[0], "")
-            status = TaskStatus(state=state, timestamp=self.manager.clock.now(), err=error)
-            await self.manager.etcd.client().txn(
-                (), (Put(keys.status_key(task.id).encode(), encode(status)),)
-            )
+            await self.report(task, TaskStatus(state=state, err=error))
+
+    async def report(self, task: Task, status: TaskStatus, delay: float = 0) -> None:
+        if delay:
+            await asyncio.sleep(delay)
+        status = replace(status, timestamp=self.manager.clock.now())
+        await self.manager.etcd.client().txn(
+            (), (Put(keys.status_key(task.id).encode(), encode(status)),)
+        )
 
 
 def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], None]:
