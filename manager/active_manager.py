@@ -18,6 +18,7 @@ from manager.dispatcher.service import ACCESS as DISPATCHER_ACCESS
 from manager.images.locations import ACCESS as IMAGES_ACCESS
 from manager.images.locations import ImageLocations
 from manager.ingress.certificates.challenge_check import ChallengeCheck
+from manager.ingress.service_probes import probe_service
 from manager.membership.join_listener import JoiningListener
 from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
 from manager.membership.members_service import MembersService
@@ -71,6 +72,7 @@ class ActiveManager:
             alert_copy=host.alert_copy,
             challenge_check=ChallengeCheck(memory),
             ask_ingress=ask_ingress,
+            probe_service=partial(probe_service, memory, host.clock),
             free_disk=lambda: shutil.disk_usage(config.state).free,
             follow_traffic=partial(follow_agent, agents),
             host=host,

@@ -55,7 +55,7 @@ from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
@@ -119,6 +119,7 @@ KINDS = (
     Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.OWNER),
     Kind(AppBinds, Owner.APP, Lifetime.VOLUMES),

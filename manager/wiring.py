@@ -33,6 +33,7 @@ from manager.dispatcher.status import StatusWriter
 from manager.images.hosts import ImageHosts
 from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.delivery import IngressDelivery
+from manager.ingress.service_probes import ProbeService
 from manager.leader import Leadership
 from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.membership.leader_failover import reset_grace
@@ -95,6 +96,7 @@ class Environment(Struct, frozen=True, kw_only=True):
         is_host_up: probes the IP address of a node.
         alert_copy: reads the local copy of the alert channels.
         ask_ingress: requests port 80 at an IP address of a node.
+        probe_service: requests a service's URLs and published ports on the nodes.
         free_disk: returns the free bytes on etcd's disk.
         host: None in the simulation.
     """
@@ -112,6 +114,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     alert_copy: Callable[[], LocalCopy]
     challenge_check: ChallengeCheck
     ask_ingress: AskIngress
+    probe_service: ProbeService
     free_disk: Callable[[], int]
     follow_traffic: FollowTraffic
     host: Host | None = None
@@ -155,6 +158,7 @@ class ManagerParts:
         self.problems = ProblemWatch(self.operations, env.agents, clock)
         self.traffic = TrafficWatch(memory, env.follow_traffic)
         self.operations.read_traffic = self.traffic.read
+        self.operations.probe_service = env.probe_service
         self.lease = lease = ManagerLease(kv, rng)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
         self._statuses = StatusWriter(kv, memory)

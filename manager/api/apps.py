@@ -56,7 +56,9 @@ class AppHandlers:
 
     async def _deployer(self) -> "Deployer":
         """Import the deployer on first use; its code takes a megabyte of memory."""
-        await import_in_thread("manager.apps.commands.deployer")
+        await import_in_thread(
+            "manager.apps.commands.deployer", "manager.apps.commands.request_check"
+        )
         from manager.apps.commands.deployer import Deployer
 
         backend = self._backend
@@ -123,12 +125,13 @@ class AppHandlers:
         if request.email:
             check_ingress(IngressSpec(email=request.email))
         if follower := await deployer.repeated(call.parts["app"], request.request_id):
+            follower.email = request.email or ""
             return await roll_out(call, follower, ())
         target = await deployer.project(call.parts["app"], request)
         rollout = await _begin(call, deployer, target, request.timeout)
         if isinstance(rollout, web.StreamResponse):
             return rollout
-        notices = target.app.notices
+        rollout.email, notices = request.email or "", target.app.notices
         try:
             await self._files.keep(app_owner(target.app.name), request.written)
         except ClusterError as error:  # the deploy has started and must continue
@@ -145,7 +148,11 @@ class AppHandlers:
         rollout = await _begin(call, deployer, target, request.timeout)
         if isinstance(rollout, web.StreamResponse):
             return rollout
-        return await roll_out(call, rollout, target.app.notices)
+        from manager.apps.commands.request_check import RequestCheck
+
+        check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
+        verify = partial(check.send_verified, timeout=request.timeout)
+        return await roll_out(call, rollout, target.app.notices, verify)
 
     @handles(shoal_routes.APP_MARK_FAILED)
     async def mark_failed(self, call: Call) -> web.StreamResponse:
@@ -201,13 +208,13 @@ async def roll_out(
 ) -> web.StreamResponse:
     """Stream the events of a rollout, up to its verdict.
 
-    If given, `verify` checks a successful rollout and supplies the verdict.
+    If given, `verify` sends the verdict, after the check that an older leader leaves out.
     """
     stream = await call.stream("application/json")
 
     async def send(event: DeployEvent) -> None:
         verdict = event.verdict
-        if verify is not None and verdict and verdict.succeeded and not verdict.is_held:
+        if verify is not None and verdict is not None:
             await verify(stream.json, verdict)
         else:
             await stream.json(event)

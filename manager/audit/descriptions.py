@@ -52,7 +52,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.replication.requests import VolumeRequest
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
@@ -98,6 +98,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AppEdits()
                 | AppOrigin()
                 | AppRollout()
+                | RolloutCheck()
                 | ExternalVolumes()
                 | AppSettings()  # its handlers log the names that change
                 | VersionSources()

@@ -14,6 +14,7 @@ from manager.control.nodes import Nodes
 from manager.control.secrets_and_configs import Payloads
 from manager.control.services import Services
 from manager.control.store_writer import StoreWriter
+from manager.ingress.service_probes import ProbeService
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from manager.store.memory import Memory
@@ -61,6 +62,8 @@ class Operations:
         self.ids = random_sources.ids
         self.read_traffic: Callable[[Watched], Traffic] | None = None
         """Returns the load on a service; set by the wiring."""
+        self.probe_service: ProbeService
+        """Requests a service's URLs and ports on the nodes; set by the wiring."""
         self.audit = StoredLog(store, me, clock)
         self.writer = writer = StoreWriter(store, memory, barrier, self.ids, self.audit)
         self.services = Services(

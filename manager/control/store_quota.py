@@ -26,7 +26,7 @@ from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 
 _log = structlog.get_logger(__name__)
@@ -58,7 +58,7 @@ _KINDS: dict[type[StoredObject], str] = {
     Secret: "secret",
     Config: "config",
 }
-_ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession, AppRollout)
+_ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession, AppRollout, RolloutCheck)
 """Records exempt from the quota: small ones that backups, sign-out and deploys need."""
 
 

@@ -8,7 +8,7 @@ from enum import StrEnum
 
 import msgspec
 
-from shoal.model.api.apps import ServiceFailure
+from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.audit import Caller
 from shoal.model.ids import NodeID, ServiceID
@@ -127,3 +127,27 @@ class AppRollout(KeyedObject, frozen=True, kw_only=True, gc=False):
     def is_running(self) -> bool:
         """Whether it has not ended; a held one is running."""
         return self.result is None
+
+
+class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """What a rollout's last step, the check that the app responds, shows. Keyed by the app.
+
+    Attributes:
+        rollout: the `uid` of that rollout, and `app_version` its version.
+        silent: the full names of the services whose last probes have failed.
+        email: the address for certificates that it was given.
+        ingress: progress lines and notes on the ingress, and `answers` those on the probes.
+        domains: those that the ingress serves; followers wait for their certificates.
+        is_done: the rollout's result includes the check. A leader before 0.4 makes none.
+    """
+
+    table = "rollout-check"
+
+    rollout: str
+    app_version: int
+    silent: tuple[str, ...] = ()
+    email: str = ""
+    ingress: tuple[Progress | str, ...] = ()
+    domains: tuple[str, ...] = ()
+    answers: tuple[Progress | str, ...] = ()
+    is_done: bool = False

@@ -18,7 +18,7 @@ ALLOWED = {
     "shoal/common/engine_http/blocking_client.py": "the blocking client",
     "shoal/common/outbound/http_client.py": "S3, ACME, OIDC and webhooks",
     "shoal/common/host/etcd_metrics.py": "etcd",
-    "manager/api/probes.py": "users' apps",
+    "manager/ingress/service_probes.py": "users' apps",
     "manager/store/channel/frames.py": "etcd",
     "manager/ingress/certificates/challenge_check.py": "the ingress, as a CA reaches it",
     "manager/mesh/reachability.py": "the ingress, as visitors reach it",

@@ -20,6 +20,7 @@ from manager.store.memory import Memory
 from manager.wiring import Environment, ManagerParts
 from shoal.common.random_values import SeededIds
 from shoal.model.ids import NodeID
+from tests.doubles.probes import probe_by_image
 from tests.simulation.components import Components
 from tests.simulation.network import Network
 from tests.simulation.outside import ClosedPort80, OutsideServices
@@ -59,6 +60,7 @@ class Manager(ManagerParts):
             alert_copy=partial(outside.alert_copy, node),
             challenge_check=ClosedPort80(memory),
             ask_ingress=outside.ask_ingress,
+            probe_service=probe_by_image,
             free_disk=lambda: 1 << 40,
             follow_traffic=partial(outside.follow_traffic, node),
         )

@@ -14,10 +14,11 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
-from manager.api.editor.verdicts import VerdictHandlers, timeout_of
+from manager.api.editor.verdicts import timeout_of
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.editor import Edit, Editor, EditorSettings, base_of
 from manager.apps.commands.editor_settings import editor_settings, value_masks
+from manager.apps.commands.request_check import RequestCheck
 from manager.apps.files.masked_specs import has_driver_options, masked_spec
 from manager.apps.files.value_masks import ValueMasks
 from manager.apps.intents.target import Target
@@ -58,8 +59,8 @@ class SourceHandlers:
         self._view = backend.operations.memory
         self._files = KeptFiles(backend.operations, backend.clock)
         self._ask_agent = partial(agent_http.get, backend.agents)
-        self._verdicts = VerdictHandlers(backend)
         self._deployer = Deployer(backend.operations, backend.clock, self._ask_agent)
+        self._check = RequestCheck(backend.operations, self._deployer)
 
     @handles(shoal_routes.SERVICE_SOURCE)
     async def service(self, call: Call) -> web.StreamResponse:
@@ -148,7 +149,7 @@ class SourceHandlers:
         if edit.to_keep:
             await self._files.keep(app_owner(editor.app), edit.to_keep)
         names = [short_name(spec) for spec in _specs(edit.target)]
-        verify = partial(self._verdicts.send_verified, names=names, timeout=timeout)
+        verify = partial(self._check.send_verified, names=names, timeout=timeout)
         return await roll_out(call, rollout, edit.target.app.notices, verify if names else None)
 
     @handles(shoal_routes.SERVICE_SAVE_SOURCE)
@@ -202,7 +203,6 @@ class SourceHandlers:
                 changes=changes,
                 notices=plan.notices,
                 requests=requests,
-                verify=Request(path=shoal_routes.APP_VERIFY.path(app=app)) if changes else None,
                 risks=plan.risks,
             )
         )

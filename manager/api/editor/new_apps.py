@@ -9,9 +9,10 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import lasting_stream
-from manager.api.editor.verdicts import VerdictHandlers, check_email
+from manager.api.editor.verdicts import check_email
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.new_app import deploy_request
+from manager.apps.commands.request_check import RequestCheck
 from manager.apps.files.pasted_project import PastedProject, read_pasted
 from manager.apps.intents.target import Target
 from manager.apps.plan.preview import ingress_notices
@@ -33,9 +34,9 @@ class NewAppHandlers:
         self._operations = backend.operations
         self._view = backend.operations.memory
         self._files = KeptFiles(backend.operations, backend.clock)
-        self._verdicts = VerdictHandlers(backend)
         ask_agent = partial(agent_http.get, backend.agents)
         self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
+        self._check = RequestCheck(backend.operations, self._deployer)
 
     @handles(shoal_routes.APP_NEW_PREVIEW)
     async def preview(self, call: Call) -> web.StreamResponse:
@@ -74,9 +75,9 @@ class NewAppHandlers:
         response, send = await lasting_stream(call, notices)
 
         async def verify(event: DeployEvent) -> None:
-            if (verdict := event.verdict) is None or not verdict.succeeded:
+            if (verdict := event.verdict) is None:
                 return await send(event)
-            return await self._verdicts.send_verified(
+            return await self._check.send_verified(
                 send, verdict, (), request.timeout, request.email
             )
 

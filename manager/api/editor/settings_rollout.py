@@ -9,20 +9,19 @@ from aiohttp import web
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.api.editor.verdicts import VerdictHandlers, check_email
+from manager.api.editor.verdicts import check_email
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.domain_edit import domain_change
+from manager.apps.commands.request_check import RequestCheck
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.intents.target import StoreChange
 from manager.apps.rollout.progress import Send
+from manager.apps.rollout.response_check import DOMAIN_SECONDS
 from shoal.common.engine_http.call import Call
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent
 from shoal.model.api.domains import DomainChange
 from shoal.model.apps.versions import SHOAL_DOMAIN
-
-_ROUTE_SECONDS = 30
-"""How long a new domain may take to respond; its service is running already."""
 
 
 class SettingsRollouts:
@@ -30,9 +29,9 @@ class SettingsRollouts:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._verdicts = VerdictHandlers(backend)
         ask_agent = partial(agent_http.get, backend.agents)
         self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
+        self._check = RequestCheck(backend.operations, self._deployer)
 
     async def apply(
         self,
@@ -53,7 +52,7 @@ class SettingsRollouts:
         if when_stored is not None:
             await when_stored()
         response, send = await lasting_stream(call, notices)
-        await rollout.run(send, partial(self._verdicts.send_verified, timeout=options.timeout))
+        await rollout.run(send, partial(self._check.send_verified, timeout=options.timeout))
         return response
 
     async def apply_domains(
@@ -76,8 +75,8 @@ class SettingsRollouts:
         except UnconfirmedRisks as error:
             return await _ask_to_confirm(call, error)
         response, send = await lasting_stream(call)
-        seconds = request.timeout or _ROUTE_SECONDS
-        verify = partial(self._verdicts.send_verified, timeout=seconds, email=request.email)
+        seconds = request.timeout or DOMAIN_SECONDS
+        verify = partial(self._check.send_verified, timeout=seconds, email=request.email)
         await rollout.run(send, verify, edit.service)
         return response
 

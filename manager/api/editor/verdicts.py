@@ -1,8 +1,6 @@
-"""Runs the checks of `shoal deploy` for changes made in the dashboard."""
+"""The `/verify` routes: the checks of `shoal deploy`, for changes without a rollout."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection
-from contextlib import suppress
 from datetime import timedelta
 from functools import partial
 
@@ -11,9 +9,9 @@ from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.api.editor.local_cluster import LocalCluster
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
-from manager.apps.rollout.progress import Send
+from manager.apps.commands.request_check import RequestCheck
+from manager.apps.rollout.check_events import send_check
 from manager.apps.specs.readiness import readiness_of, update_state
 from manager.apps.specs.service_watch import ServiceWatch
 from manager.apps.status.app import service_status
@@ -21,20 +19,18 @@ from manager.control.lookup import find_service
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display
-from shoal.common.deploy_checks.verification import unanswered_services, verify
+from shoal.common.deploy_checks.verification import unanswered_services
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
-    KEEP_ALIVE_SECONDS,
     AppStatus,
-    DeployEvent,
     Progress,
     ServiceFailure,
     Verdict,
 )
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import Service, Task
 from shoal.model.validate.ingress import check_ingress
@@ -67,8 +63,8 @@ class VerdictHandlers:
         self._backend = backend
         self._view = backend.operations.memory
         ask_agent = partial(agent_http.get, backend.agents)
-        self._cluster = LocalCluster(
-            backend, Deployer(backend.operations, backend.clock, ask_agent)
+        self._cluster = RequestCheck(
+            backend.operations, Deployer(backend.operations, backend.clock, ask_agent)
         )
 
     @handles(shoal_routes.APP_VERIFY)
@@ -80,7 +76,7 @@ class VerdictHandlers:
         summary = f"Deployed {status.name} version {status.version}"
         verdict = Verdict(succeeded=True, changed=True, summary=summary, status=status)
         stream = await call.stream("application/json")
-        await self.send_verified(stream.json, verdict, (), timeout)
+        await self._cluster.send_verified(stream.json, verdict, (), timeout)
         return stream.response
 
     @handles(shoal_routes.SERVICE_VERIFY)
@@ -89,23 +85,8 @@ class VerdictHandlers:
         service, timeout = find_service(self._view, call.parts["id"]), timeout_of(call)
         stream = await call.stream("application/json")
         work = partial(self._check_service, service, timeout)
-        await _send_events(stream.json, self._verdict_of(service), work)
+        await send_check(stream.json, self._verdict_of(service), work)
         return stream.response
-
-    async def send_verified(
-        self,
-        send: Send,
-        verdict: Verdict,
-        names: Collection[str],
-        timeout: int,
-        email: str = "",
-    ) -> None:
-        """Verify the named services (default: all); send progress and the verdict."""
-        await _send_events(
-            send,
-            verdict,
-            lambda display: verify(self._cluster, verdict, display, timeout, names, email),
-        )
 
     def _verdict_of(self, service: Service) -> Verdict:
         name, tasks = service.spec.name, readiness_of(self._view, service)
@@ -161,47 +142,3 @@ class VerdictHandlers:
                 )
                 await asyncio.sleep(_REST_SECONDS)
                 await wait_for_event(changed, _LOOK_SECONDS)
-
-
-class _Events:
-    """A `Display` that queues progress events for the client."""
-
-    def __init__(self) -> None:
-        self.queue = asyncio.Queue[DeployEvent]()
-        self._shown: dict[tuple[str, str], Progress] = {}
-
-    def update(self, progress: Progress) -> None:
-        if self._shown.get((progress.kind, progress.name)) != progress:
-            self._shown[progress.kind, progress.name] = progress
-            self.queue.put_nowait(DeployEvent(progress=progress))
-
-    def note(self, text: str) -> None:
-        self.queue.put_nowait(DeployEvent(notice=text))
-
-
-async def _send_events(
-    send: Send, before: Verdict, check: Callable[[Display], Awaitable[Verdict]]
-) -> None:
-    """Run a check and stream its events; on error, send verdict `before` as failed."""
-    events = _Events()
-
-    async def run() -> None:
-        try:
-            verdict = await check(events)
-        except* ClusterError as errors:
-            summary = f"{before.status.name} was changed, but {errors.exceptions[0]}"
-            verdict = replace(before, succeeded=False, summary=summary)
-        events.queue.put_nowait(DeployEvent(verdict=verdict))
-
-    async with asyncio.TaskGroup() as group:
-        checking = group.create_task(run(), name="deploy checks")
-        event = DeployEvent()
-        try:
-            while event.verdict is None:
-                event = DeployEvent()  # an empty one keeps the connection alive
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(KEEP_ALIVE_SECONDS / 2):
-                        event = await events.queue.get()
-                await send(event)
-        except ConnectionError:  # the page was closed
-            checking.cancel()

@@ -12,6 +12,7 @@ from manager.apps.records.app_records import AppRecords
 from manager.apps.rollout.caller_rights import ACCOUNT_KINDS
 from manager.apps.rollout.canary.gate import StoredCanaryGate
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
+from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.results import result_of, stopped
 from manager.apps.rollout.resuming import resumed_steps
 from manager.apps.rollout.service_group import ServiceGroup
@@ -141,19 +142,40 @@ class Driver:
         if deployed := {n for n, s in steps if s.resets_edits and phases[n] is Phase.SUCCEEDED}:
             records = AppRecords(self._operations, self._clock, self._rollout.app)
             await records.forget_edits(deployed, {name for name, s in steps if s.keeps_scale})
-        if not has_failed:
-            await self._enable_ingress(group)
+        check = None if has_failed else await self._checked(group)
 
         def ended(view: View, stored: AppRollout) -> AppRollout:
             stored = self._with_progress(stored)
             result = result_of(view, stored, self._writer.version())
-            return replace(
-                stored, result=replace(result, enabled_ingress=self._enabled_ingress)
-            )
+            result = replace(result, enabled_ingress=self._enabled_ingress)
+            return check.applied_to(stored, result) if check else replace(stored, result=result)
 
-        state = VersionState.FAILED if has_failed else VersionState.DEPLOYED
-        await self._writer.finish(state, ended)
+        unanswered = frozenset(check.unanswered if check else ())
+        state = VersionState.FAILED if has_failed or unanswered else VersionState.DEPLOYED
+        await self._writer.finish(state, ended, unanswered, check.record if check else None)
         _log.info("deploy ended", app=self._rollout.app, state=state.value)
+
+    async def _checked(self, group: ServiceGroup) -> ResponseCheck:
+        """Check that the services respond, and store the progress if that takes a while."""
+        await self._enable_ingress(group)
+        writer = self._writer
+        check = ResponseCheck(self._operations, writer.stored() or self._rollout)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                work = check.run(writer.version().source, is_ingress_new=self._enabled_ingress)
+                running, saved = tasks.create_task(work, name="response check"), None
+                await asyncio.wait([running], timeout=REST_SECONDS)
+                while not running.done():
+                    await self._operations.barrier.wait()  # a partition fails probes too
+                    writer.check_current()
+                    if saved != check.record:
+                        saved = check.record
+                        await writer.save(self._with_progress, saved)
+                    pause = max(POLL_SECONDS, len(group.services) / _SAVED_PER_SECOND)
+                    await asyncio.wait([running], timeout=pause)
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        return check
 
     async def _enable_ingress(self, group: ServiceGroup) -> None:
         """Turn the ingress on for the cluster's first domain."""
@@ -167,7 +189,7 @@ class Driver:
                 await self._operations.ingress.turn_on(IngressSpec(email=email))
             except Unavailable:
                 raise
-            except ClusterError as error:  # the client's check tries again, and reports this
+            except ClusterError as error:  # the check tries again, and reports this
                 self._enabled_ingress = False
                 _log.warning("ingress not enabled", app=self._rollout.app, reason=str(error))
 

@@ -2,10 +2,15 @@
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from functools import partial
+
+from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.planner import Action
 from manager.apps.records.versions import overruled
+from manager.apps.rollout.check_events import send_check
+from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.results import stopped
 from manager.apps.rollout.service_rollout import progress_of, task_detail
@@ -25,13 +30,15 @@ from manager.apps.volumes.seed_states import volume_states
 from manager.control.operations import Operations
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
+from shoal.common.deploy_checks.https import await_certificates
+from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import AppVersion
 from shoal.model.canary.records import Canary, CanaryMode
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout, Phase, RolloutResult, StoredStep
+from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutResult, StoredStep
 
 STORE_SECONDS = 60.0
 """How long a client waits for an unavailable store."""
@@ -44,6 +51,8 @@ class Follower:
     Attributes:
         notices: those of the request's plan. They come first, and then the lines in `objects`.
         has_work: false if the request was a change of settings that affects no service.
+        email: the request's address for certificates. If the rollout has not used it, as for a
+            deployer, the verdict leaves the check to the client.
     """
 
     def __init__(
@@ -63,7 +72,9 @@ class Follower:
         self.notices = tuple(notices)
         self._objects = tuple(objects)
         self._seen = self._stored()
-        self._sent: set[str] = set()
+        self._sent: set[Progress | str] = set()
+        self._check: RolloutCheck | None = None
+        self.email = ""
         self.has_work = True
 
     @property
@@ -99,7 +110,27 @@ class Follower:
             await send(DeployEvent(notice=notice))
         for notice in await self._left_out_notices():
             await send(DeployEvent(notice=notice))
-        await send(DeployEvent(verdict=verdict))
+        if self._check is None or not self._check.is_done:
+            await send(DeployEvent(verdict=verdict))
+        else:
+            await send_check(send, verdict, partial(self._show_check, self._check, verdict))
+
+    async def _show_check(
+        self, check: RolloutCheck, verdict: Verdict, display: Display
+    ) -> Verdict:
+        """Wait for the certificates, and show how the rollout's probes have ended."""
+        if check.domains:
+            known = () if check.email else verdict.known_domains
+            cluster = LocalCluster(self._operations)
+            await await_certificates(
+                cluster, check.domains, display, known, waits=verdict.succeeded
+            )
+        for line in check.answers:
+            if isinstance(line, str):
+                display.note(line)
+            elif not _is_waiting(line):
+                display.update(line)
+        return replace(verdict, is_verified=self.email in ("", check.email))
 
     async def _follow(self, send: Send) -> RolloutResult:
         lines, answered_at = ProgressLines(send), monotonic()
@@ -123,20 +154,33 @@ class Follower:
         """Send what is new; return the result, if there is one."""
         if (rollout := self._stored()) is None:
             return self._result_of_replaced()
+        self._check = self._check_of(rollout)
         self._seen, is_held = rollout, self._is_held(rollout)
         await lines.show(list(self._lines(rollout)))
-        for notice in rollout.notices:
-            if notice not in self._sent:
-                self._sent.add(notice)
-                await send(DeployEvent(notice=notice))
+        news: list[Progress | str] = [*rollout.notices]
+        if (check := self._check) is not None:
+            news += (*check.ingress, *filter(_is_waiting, check.answers))
+        for line in news:
+            if line not in self._sent:
+                self._sent.add(line)
+                await send(
+                    DeployEvent(notice=line)
+                    if isinstance(line, str)
+                    else DeployEvent(progress=line)
+                )
         if is_held:
             summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
             return RolloutResult(succeeded=True, summary=summary)
         return rollout.result
 
+    def _check_of(self, rollout: AppRollout) -> RolloutCheck | None:
+        check = self._memory.keyed(RolloutCheck, self._app)
+        return check if check is not None and check.rollout == rollout.uid else None
+
     def _result_of_replaced(self) -> RolloutResult:
         newer = self._memory.keyed(AppRollout, self._app)
         if newer is not None and newer.earlier and newer.earlier[0] == self.version:
+            self._check = self._check_of(self._seen) if self._seen else None
             return newer.earlier[1]
         reason = overruled(self._memory, self._app, self.version)
         return stopped(self._app, reason or f"app {self._app} was removed")
@@ -204,3 +248,7 @@ class Follower:
             for path, volume in volumes.items()
             for notice in left_out_notices(path, volume, states[volume])
         ]
+
+
+def _is_waiting(line: Progress | str) -> bool:
+    return isinstance(line, Progress) and not (line.done or line.failed)

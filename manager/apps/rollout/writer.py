@@ -1,6 +1,6 @@
 """The store writes of one stored rollout. They fail once another request has overruled it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 
 from msgspec.structs import replace
 from typing_extensions import override
@@ -9,6 +9,7 @@ from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.control.operations import Operations
+from manager.ingress.certificates.records import put
 from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -16,7 +17,7 @@ from shoal.common.clock import Clock
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import Conflict, Unavailable
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import AppRollout, Phase, RolloutCheck
 
 
 class RolloutWriter(ServiceWriter):
@@ -73,7 +74,9 @@ class RolloutWriter(ServiceWriter):
         guards = (*group.unchanged_objects, self._version_id, self._rollout.id)
         return replace(group, unchanged_objects=guards)
 
-    async def save(self, changed: Callable[[AppRollout], AppRollout]) -> None:
+    async def save(
+        self, changed: Callable[[AppRollout], AppRollout], check: RolloutCheck | None = None
+    ) -> None:
         """Rewrite the record, even if the rollout was overruled. It goes with its app."""
 
         def decide() -> tuple[Group, None]:
@@ -82,14 +85,23 @@ class RolloutWriter(ServiceWriter):
             if (stored := self.stored()) is not None:
                 is_removed = not stored_versions(self._memory, self._app)
                 changes = (Delete(stored) if is_removed else self._update(changed(stored)),)
+                if check is not None and not is_removed:
+                    changes += (put(self._memory, check),)
             return Group(changes, f"deploy of {self._app}"), None
 
         await uninterrupted(self._operations.writer.write(decide))
 
     async def finish(
-        self, state: VersionState, ended: Callable[[View, AppRollout], AppRollout]
+        self,
+        state: VersionState,
+        ended: Callable[[View, AppRollout], AppRollout],
+        unanswered: Collection[str] = (),
+        check: RolloutCheck | None = None,
     ) -> None:
-        """Store the result with the version's state. One that succeeded once stays deployed."""
+        """Store the result with the version's state. One that succeeded once stays deployed.
+
+        `unanswered` has the full names of the services that run, but do not respond.
+        """
 
         def decide() -> Group:
             version, changes = self.version(), list[Change]()
@@ -102,6 +114,8 @@ class RolloutWriter(ServiceWriter):
             after.apply(changes)
             if (stored := self.stored()) is not None:
                 changes.append(self._update(ended(after, stored)))
+            if check is not None:
+                changes.append(put(self._memory, replace(check, is_done=True)))
             return Group(tuple(changes), f"deploy of {self._app}")
 
         await self.commit(decide)

@@ -1,4 +1,4 @@
-"""Follows a deploy or rollback to its result, then checks that the app responds."""
+"""Follows a deploy or rollback to its result."""
 
 import argparse
 import asyncio
@@ -18,7 +18,7 @@ from shoal.cli.client.command import first_error
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.common.clock import monotonic
-from shoal.common.deploy_checks.verification import verify
+from shoal.common.deploy_checks.verification import needs_check, verify
 from shoal.model.api.apps import (
     DeployEvent,
     DeployRequest,
@@ -111,8 +111,8 @@ class RolloutClient:
         names: Collection[str] = (),
         email: str = "",
     ) -> Verdict:
-        """Check that the services respond. A held deploy is checked when it is promoted."""
-        if not verdict.succeeded or verdict.is_held:
+        """Check that the services respond, if an older manager or leader has not."""
+        if not needs_check(verdict):
             return verdict
         cluster = RemoteCluster(self.client)
         step = partial(verify, cluster, verdict, display, timeout, names, email)

@@ -1,4 +1,5 @@
 """The last step of a deploy: checks the ingress, certificates, and that services respond.
 
-`shoal deploy` runs it over the API. For the dashboard's edits the manager runs it itself.
+The stored rollout runs it. A request or the CLI does only if no rollout has, as under a leader
+before 0.4.
 """

@@ -83,20 +83,25 @@ async def _advise_on_dns(cluster: Cluster, status: IngressStatus, display: Displ
 
 
 async def await_certificates(
-    cluster: Cluster, names: Collection[str], display: Display, known: Container[str] = ()
+    cluster: Cluster,
+    names: Collection[str],
+    display: Display,
+    known: Container[str] = (),
+    *,
+    waits: bool = True,
 ) -> None:
     """Wait up to a minute for certificates; warn about any that browsers will reject.
 
     This never fails a deploy: a certificate from the cluster's CA is served until the ACME CA
     issues one. If none is ordered, the warning is not repeated for `known` domains.
     """
-    deadline = monotonic() + _CERTIFICATE_SECONDS
+    deadline = monotonic() + (_CERTIFICATE_SECONDS if waits else 0)
     while True:
         stored = await cluster.certificates()
         certificates = [certificate for certificate in stored if certificate.name in names]
         for each in certificates:
             display.update(_certificate_row(each))
-        if monotonic() > deadline or all(
+        if monotonic() >= deadline or all(
             c.state != CertificateState.PENDING for c in certificates
         ):
             break

@@ -1,21 +1,34 @@
 """The last step of a deploy or rollback: checks that the running app responds."""
 
 import asyncio
-from collections.abc import Collection, Container
+from collections.abc import Collection, Container, Mapping
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
-from shoal.common.deploy_checks.interfaces import Cluster, Display
+from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
 from shoal.model.api.apps import ServiceFailure, ServiceStatus, Verdict
 from shoal.model.ingress.routes import certificate_names
 
 _ADVICE = "Check that it listens on 0.0.0.0, on the port set in the project or the image."
 
 
+class Routing(NamedTuple):
+    """The domains that the ingress serves, and its problems with each service's routes."""
+
+    domains: tuple[str, ...]
+    problems: Mapping[str, str]
+
+
+def needs_check(verdict: Verdict) -> bool:
+    """Whether `verify` is left to do. A held deploy is checked when it is promoted."""
+    return verdict.succeeded and not (verdict.is_held or verdict.is_verified)
+
+
 async def verify(
-    cluster: Cluster,
+    cluster: AppCluster,
     verdict: Verdict,
     display: Display,
     timeout: int,
@@ -37,15 +50,22 @@ async def verify(
         known=() if email else verdict.known_domains,
         is_ingress_new=verdict.enabled_ingress,
     )
-    verdict = replace(verdict, status=await cluster.app_status(app))
+    verdict = replace(verdict, status=await cluster.app_status(app), is_verified=True)
     if not failures:
         return verdict
     if verdict.changed:  # so that later rollbacks skip it
         await cluster.mark_failed(app, version)
-    summary = f"{app} does not respond, and was not rolled back"
-    if version > 1:
-        summary += f"; run `shoal rollback {app}` to roll back"
+    summary = unanswered_summary(app, version)
     return replace(verdict, succeeded=False, summary=summary, failures=failures)
+
+
+def unanswered_summary(app: str, version: int) -> str:
+    advice = f"; run `shoal rollback {app}` to roll back" if version > 1 else ""
+    return f"{app} does not respond, and was not rolled back{advice}"
+
+
+def unchecked_summary(app: str, obstacle: str) -> str:
+    return f"{app} was changed, but {obstacle}"
 
 
 async def unanswered_services(
@@ -59,19 +79,42 @@ async def unanswered_services(
     is_ingress_new: bool = False,
 ) -> tuple[ServiceFailure, ...]:
     """Prepare the ingress, and return failures of services that do not respond."""
+    routing = await prepare_routing(cluster, services, display, email, is_new=is_ingress_new)
+    if routing.domains:
+        await await_certificates(cluster, routing.domains, display, known)
+    return await await_answers(cluster, services, display, timeout, routing.problems)
+
+
+async def prepare_routing(
+    cluster: Cluster,
+    services: Collection[ServiceStatus],
+    display: Display,
+    email: str,
+    *,
+    is_new: bool,
+) -> Routing:
+    """Run `ensure_ingress`, and show the problems of the services' routes."""
     specs = {service.name: await cluster.service_spec(service) for service in services}
+    ingress = await ensure_ingress(cluster, specs.values(), email, display, is_new=is_new)
+    if ingress is None:
+        return Routing((), {})
     problems = {}
-    if ingress := await ensure_ingress(
-        cluster, specs.values(), email, display, is_new=is_ingress_new
-    ):
-        for name, spec in specs.items():
-            if found := [
-                problem.message for problem in ingress.problems if problem.service == spec.name
-            ]:
-                problems[name] = "; ".join(found)
-                display.note(f"{name}: {problems[name]}")
-        domains = {name for spec in specs.values() for name in certificate_names(spec)}
-        await await_certificates(cluster, domains, display, known)
+    for name, spec in specs.items():
+        if found := [p.message for p in ingress.problems if p.service == spec.name]:
+            problems[name] = "; ".join(found)
+            display.note(f"{name}: {problems[name]}")
+    domains = {name for spec in specs.values() for name in certificate_names(spec)}
+    return Routing(tuple(sorted(domains)), problems)
+
+
+async def await_answers(
+    cluster: Cluster,
+    services: Collection[ServiceStatus],
+    display: Display,
+    timeout: int,
+    problems: Mapping[str, str],
+) -> tuple[ServiceFailure, ...]:
+    """Probe the running services together; return failures of those that do not respond."""
     async with asyncio.TaskGroup() as group:
         waits = {
             service.name: group.create_task(

@@ -248,6 +248,8 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
         canaries: those of this deploy, with their results or preview URLs.
         is_held: the deploy has succeeded so far, and waits for a promotion or an abort.
         enabled_ingress: the rollout has turned the ingress on; Traefik may still be starting.
+        is_verified: it includes whether the app responds. Managers before 0.4 leave that check
+            to the client.
     """
 
     succeeded: bool
@@ -259,6 +261,7 @@ class Verdict(SwarmJSON, frozen=True, kw_only=True):
     canaries: tuple[CanaryStatus, ...] = ()
     is_held: bool = False
     enabled_ingress: bool = False
+    is_verified: bool = False
 
 
 class DeployEvent(SwarmJSON, frozen=True, kw_only=True):

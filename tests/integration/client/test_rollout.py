@@ -5,6 +5,7 @@ from contextlib import aclosing
 
 import pytest
 from aiohttp import web
+from msgspec.structs import replace
 
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.apps.remote_cluster import RemoteCluster
@@ -60,10 +61,17 @@ async def test_deploy_survives_lost_manager_connection(client: Client, router: R
         DeployEvent(verdict=verdict),
     )
     answer(router, "GET", "/shoal/v1/apps/shop", Unavailable("no leader"), status)
-    assert (
-        await RolloutClient(client, "shop").run(DeployRequest(document={}), PlainDisplay())
-        == verdict
-    )
+    assert await RolloutClient(client, "shop").run(
+        DeployRequest(document={}), PlainDisplay()
+    ) == replace(verdict, is_verified=True)
+
+
+async def test_verified_verdict_needs_no_more_requests(client: Client, router: Router) -> None:
+    status = AppStatus(name="shop")
+    verdict = Verdict(succeeded=True, changed=True, summary="", status=status, is_verified=True)
+    answer(router, "POST", "/shoal/v1/apps/shop/deploy", DeployEvent(verdict=verdict))
+    rollout = RolloutClient(client, "shop")
+    assert await rollout.run(DeployRequest(document={}), PlainDisplay()) == verdict
 
 
 async def test_each_validation_error_is_on_its_own_line(client: Client, router: Router) -> None:

@@ -54,6 +54,7 @@ from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform, Resources
 from shoal.model.states import NodeRole, NodeState
 from tests.controllers import run_controller
+from tests.doubles.probes import probe_by_image
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 
 ME = NodeID("m1" + "0" * 23)
@@ -106,6 +107,7 @@ class Manager:
             self.clock,
             RandomSources(SeededIds(7), random_bytes, random.Random(7)),
         )
+        self.operations.probe_service = probe_by_image
         self.feed = Feed(self.kv, self.memory, random.Random(1))
         self.backend = Backend(
             self.operations, lambda: ME, self.agents, self.membership, self.clock

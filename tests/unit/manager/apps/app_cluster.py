@@ -3,7 +3,7 @@
 `slow` takes 30 s to become healthy, `crash` fails after a second, `job` completes after ten,
 `once` after one, and `third-try` after two crashes. `stuck` stays preparing, and `hung` stays
 starting. `modern` is rejected as if by an older agent. `lingering` takes 500 s to stop,
-and `draining` 25 s.
+and `draining` 25 s. `silent` runs, but does not respond to probes.
 `other-port` and the other names of `ClosedPort` report that cause after 30 s. Any other image
 runs.
 """

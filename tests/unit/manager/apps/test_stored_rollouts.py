@@ -53,6 +53,16 @@ def recorded(shop: AppCluster, kind: type) -> list[Any]:
     return written
 
 
+async def allow_ingress(shop: AppCluster) -> None:
+    """Let the nodes report that they can run the ingress."""
+    for node in list(shop.memory.nodes()):
+        engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
+        report = NodeReport(description=replace(node.description, engine=engine), addr="")
+        await shop.manager.kv.txn(
+            (), (Put(keys.describe_key(node.id).encode(), encode(report)),)
+        )
+
+
 @asynccontextmanager
 async def changing_leaders(shop: AppCluster, seconds: float) -> AsyncIterator[None]:
     """Let a new leader take over every `seconds`, after a second without one."""
@@ -196,12 +206,7 @@ async def test_leader_writes_as_the_caller(shop: AppCluster) -> None:
 
 @simulated
 async def test_first_domain_turns_the_ingress_on_only_for_an_admin(shop: AppCluster) -> None:
-    for node in list(shop.memory.nodes()):
-        engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
-        report = NodeReport(description=replace(node.description, engine=engine), addr="")
-        await shop.manager.kv.txn(
-            (), (Put(keys.describe_key(node.id).encode(), encode(report)),)
-        )
+    await allow_ingress(shop)
     shop.manager.operations.writer.admit = lambda _: asyncio.sleep(0, ())
     document = project(web={"image": "slow", "x-shoal-domain": "shop.test:80"})
     with acting_as(DEPLOYER):

@@ -14,6 +14,7 @@ from shoal.model.shoal_labels import flag_domains
 from shoal.model.stack_labels import APP_LABEL
 from tests.unit.manager.api.manager_api import manager_api
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+from tests.unit.manager.apps.test_stored_rollouts import allow_ingress
 
 TEXT = """name: other
 services:
@@ -30,6 +31,7 @@ secrets: {key: {file: ./key.txt}}
 
 
 async def create(cluster: AppCluster, request: NewApp, app: str = APP, **values: str) -> None:
+    await allow_ingress(cluster)
     deployer = Deployer(cluster.manager.operations, cluster.manager.clock, cluster.answer)
     deploy = deploy_request(app, read_pasted(app, request, values, ()), request)
     assert (await cluster.roll_out(await deployer.project(app, deploy), 0)).succeeded

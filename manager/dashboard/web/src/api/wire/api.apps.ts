@@ -39,6 +39,7 @@ export interface Verdict {
   Canaries?: CanaryStatus[];
   IsHeld?: boolean;
   EnabledIngress?: boolean;
+  IsVerified?: boolean;
 }
 
 export interface AppStatus {

@@ -1,0 +1,44 @@
+"""Checks within a request that an app responds, if no stored rollout has done so.
+
+That is the case under a leader before 0.4, for `/verify`, and for a domain that is added again.
+"""
+
+from collections.abc import Collection
+
+from manager.apps.commands.deployer import Deployer
+from manager.apps.rollout.check_events import send_check
+from manager.apps.rollout.local_cluster import LocalCluster
+from manager.apps.rollout.progress import Send
+from manager.apps.status.app import app_status
+from manager.control.operations import Operations
+from shoal.common.deploy_checks.verification import needs_check, verify
+from shoal.model.api.apps import AppStatus, DeployEvent, Verdict
+
+
+class RequestCheck(LocalCluster):
+    """Completes the verdicts that lack the check."""
+
+    def __init__(self, operations: Operations, deployer: Deployer) -> None:
+        super().__init__(operations)
+        self._deployer = deployer
+
+    async def app_status(self, app: str) -> AppStatus:
+        return app_status(self._view, app, self._operations.me)
+
+    async def mark_failed(self, app: str, version: int) -> None:
+        await self._deployer.mark_failed(app, str(version))
+
+    async def send_verified(
+        self,
+        send: Send,
+        verdict: Verdict,
+        names: Collection[str] = (),
+        timeout: int = 0,
+        email: str = "",
+    ) -> None:
+        """Send the verdict, after checking the named services (default: all) if need be."""
+        if not needs_check(verdict):
+            return await send(DeployEvent(verdict=verdict))
+        return await send_check(
+            send, verdict, lambda display: verify(self, verdict, display, timeout, names, email)
+        )

@@ -1,0 +1,178 @@
+"""The last step of a stored rollout: checks that its services respond."""
+
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+from typing_extensions import override
+
+from manager.apps.plan.planner import Action
+from manager.apps.rollout.local_cluster import LocalCluster
+from manager.apps.specs.readiness import readiness_of
+from manager.apps.status.app import service_status
+from manager.control.operations import Operations
+from manager.ingress.status import ingress_status
+from manager.orchestration.orchestrator.slots import name_of
+from manager.serving import is_down
+from manager.view import View
+from shoal.common.deploy_checks.answers import failed_probes
+from shoal.common.deploy_checks.ingress_switch import await_traefik
+from shoal.common.deploy_checks.verification import (
+    await_answers,
+    prepare_routing,
+    unanswered_summary,
+    unchecked_summary,
+)
+from shoal.model.api.apps import Progress, ServiceFailure, ServiceStatus
+from shoal.model.api.probes import Probe
+from shoal.model.apps.versions import SHOAL_DOMAIN
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.ingress.routes import urls_of
+from shoal.model.ingress.settings import IngressSettings
+from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutResult, StepState
+
+DOMAIN_SECONDS = 30
+"""How long a new domain may take to respond; its service is running already."""
+
+
+class _Transcript:
+    """A `Display` that keeps each note once, and the last line of each state."""
+
+    def __init__(self, lines: Iterable[Progress | str] = ()) -> None:
+        self.lines = {self._key(line): line for line in lines}
+
+    @staticmethod
+    def _key(line: Progress | str) -> object:
+        return line if isinstance(line, str) else (line.kind, line.name, line.state)
+
+    def update(self, progress: Progress) -> None:
+        self.lines[self._key(progress)] = progress
+
+    def note(self, text: str) -> None:
+        self.lines[text] = text
+
+
+class ResponseCheck(LocalCluster):
+    """One attempt at the check. It waits for no certificate, since none changes the verdict.
+
+    Attributes:
+        unanswered: the failures of the services that do not respond, by full name.
+        obstacle: why the check has failed through no fault of the version.
+    """
+
+    def __init__(self, operations: Operations, rollout: AppRollout) -> None:
+        super().__init__(operations)
+        self._rollout = rollout
+        view = self._view
+        names = (n for n, step in rollout.services.items() if step.action != Action.REMOVE)
+        services = list(filter(None, map(view.service_named, sorted(names))))
+        self._statuses = [
+            service_status(view, s, readiness_of(view, s), operations.me) for s in services
+        ]
+        self._services = {rollout.services[s.spec.name].key: s for s in services}
+        self._is_silent: dict[str, bool] = {}
+        begun = view.keyed(RolloutCheck, rollout.app)
+        shown = begun.ingress if begun is not None and begun.rollout == rollout.uid else ()
+        self._was_starting_ingress = any(isinstance(line, Progress) for line in shown)
+        self._ingress, self._answers = _Transcript(shown), _Transcript()
+        self._domains: tuple[str, ...] = ()
+        self.unanswered: dict[str, ServiceFailure] = {}
+        self.obstacle = ""
+
+    @property
+    def record(self) -> RolloutCheck:
+        return RolloutCheck(
+            id=RolloutCheck.id_for(self._rollout.app),
+            rollout=self._rollout.uid,
+            app_version=self._rollout.app_version,
+            silent=tuple(sorted(name for name, fails in self._is_silent.items() if fails)),
+            email=self._rollout.ingress_email or "",
+            ingress=tuple(self._ingress.lines.values()),
+            domains=self._domains,
+            answers=tuple(self._answers.lines.values()),
+        )
+
+    async def run(self, source: str, *, is_ingress_new: bool) -> None:
+        """Check a version of this `source`. Start a new attempt after `Unavailable`."""
+        seconds = self._rollout.timeout or (DOMAIN_SECONDS if source == SHOAL_DOMAIN else 0)
+        try:
+            problems = await self._prepare(is_new=is_ingress_new or self._was_starting_ingress)
+        except Unavailable:
+            raise
+        except ClusterError as error:
+            self.obstacle = str(error)
+            return
+        failures = await await_answers(self, self._statuses, self._answers, seconds, problems)
+        for failure in failures:
+            service = self._services[failure.service]
+            if excuse := _excuse(self._view, service):
+                self.obstacle = f"{failure.service} does not respond: {excuse}"
+            else:
+                self.unanswered[service.spec.name] = failure
+
+    async def _prepare(self, *, is_new: bool) -> Mapping[str, str]:
+        """Wait for the ingress; return its problems with the services' routes."""
+        email, specs = self._rollout.ingress_email, [s.spec for s in self._services.values()]
+        if (
+            email is None
+            and not self._rollout.caller.is_limited
+            and not self._view.all_keyed(IngressSettings)
+            and any(DOMAIN_LABEL in spec.labels for spec in specs)
+        ):  # it was not asked to turn the ingress on: a client before 0.3 does that afterwards
+            if self._rollout.is_rollback or self._rollout.is_of_settings:
+                self._ingress.note("No domain is reachable until you run: shoal ingress on")
+            return {}
+        self._domains, problems = await prepare_routing(
+            self, self._statuses, self._ingress, email or "", is_new=is_new
+        )
+        if any(map(urls_of, specs)) and _lacks_traefik(self._view):
+            status = await self.ingress()
+            if any(host.state == "starting" for host in status.hosts):
+                await await_traefik(self, status)
+        return problems
+
+    @override
+    async def probe(self, service: ServiceStatus) -> list[Probe]:
+        """A service that was removed or scaled to zero meanwhile need not respond."""
+        present = self._view.service(self._services[service.name].id)
+        tasks = readiness_of(self._view, present) if present is not None else None
+        is_wanted = tasks is not None and (tasks.desired or tasks.lacks_nodes)
+        probes = await super().probe(service) if is_wanted else []
+        self._is_silent[self._services[service.name].spec.name] = bool(failed_probes(probes))
+        return probes
+
+    def applied_to(self, rollout: AppRollout, result: RolloutResult) -> AppRollout:
+        """Return the ended rollout; `result` is what it would be without the check."""
+        steps = dict(rollout.services)
+        for name, failure in self.unanswered.items():
+            failed = StepState(phase=Phase.FAILED, state="Error", failure=failure)
+            steps[name] = replace(steps[name], now=failed)
+        if self.unanswered:
+            summary = unanswered_summary(rollout.app, rollout.app_version)
+            result = replace(result, succeeded=False, summary=summary)
+        elif self.obstacle:
+            summary = unchecked_summary(rollout.app, self.obstacle)
+            result = replace(result, succeeded=False, summary=summary)
+        return replace(rollout, services=steps, result=result)
+
+
+def _lacks_traefik(view: View) -> bool:
+    status = ingress_status(view)
+    return status.on and not any(host.state == "running" for host in status.hosts)
+
+
+def _excuse(view: View, checked: Service) -> str:
+    """Return a reason for a service's silence that is not its spec, or ""."""
+    service = view.service(checked.id)
+    container = checked.spec.task_template.container_spec
+    if service is None or service.spec.task_template.container_spec != container:
+        return "another client has changed it meanwhile"
+    if urls_of(service.spec) and _lacks_traefik(view):
+        return "the ingress runs on no node. See `shoal ingress status`"
+    if not readiness_of(view, service).running:
+        for task in view.tasks_of_service(service.id):
+            node = view.node(task.node_id) if task.node_id else None
+            if node is not None and is_down(node) and not task.ended:
+                return f"its node {name_of(node)} is down. See `shoal node ls`"
+    return ""

@@ -1,0 +1,178 @@
+"""Probes a service's URLs and published ports on the nodes, as a client would.
+
+Connects only to nodes' IP addresses: no DNS lookups, and no redirects are followed.
+"""
+
+import asyncio
+import os
+import re
+import ssl
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from yarl import URL
+
+from manager.ingress.traefik_service import active_settings
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.common.outbound.http_client import failure_reason
+from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.defaults import ingress_ports, protocol_of
+from shoal.model.ingress.routes import routes_of, urls_of
+from shoal.model.objects import Node, Service
+from shoal.model.shoal_labels import LOCAL_ONLY, is_on
+from shoal.model.states import NodeState, TaskState
+
+_MAX_HOSTS = 10
+_MAX_ADDRESSES = 10
+_ANSWER_SECONDS = 15
+_ROUTE_SECONDS = 2.0
+"""Time allowed for nodes to load a changed route."""
+_STATUS_LINE = re.compile(rb"HTTP/1\.\d ((\d{3})[ -~]{0,60})")
+_TRAEFIK_CERTIFICATE = b"TRAEFIK DEFAULT CERT"
+_TRAEFIK_NO_SERVER = b"no available server\n"
+_TRAEFIK_NO_ROUTE = b"404 page not found\n"  # the default body of every Go server
+_REDIRECTS = (301, 302, 307, 308)
+_LOCATION = re.compile(rb"\r\nlocation: *(\S+)", re.IGNORECASE)
+_REDIRECT_LOOP = (
+    "a redirect loop: the ingress sends plain HTTP to this port. Turn off the app's own"
+    " redirect to HTTPS, or name the port that it publishes as 443, as in DOMAIN:443"
+)
+
+
+ProbeService = Callable[[Service], Awaitable[list[Probe]]]
+
+
+class ProbeTarget(NamedTuple):
+    """A port on a node: probed with an HTTP request if it has a URL, else by connecting."""
+
+    host: str
+    ip: str
+    port: int
+    url: str = ""
+
+
+async def probe_service(view: View, clock: Clock, service: Service) -> list[Probe]:
+    """Probe all URLs and ports, after waiting for a changed route to take effect."""
+    before = service.previous_spec
+    if before is not None and routes_of(before) != routes_of(service.spec):
+        age = (clock.now() - service.updated_at).total_seconds()
+        await asyncio.sleep(min(max(_ROUTE_SECONDS - age, 0), _ROUTE_SECONDS))
+    targets = list(_targets(view, service))
+    async with asyncio.TaskGroup() as group:
+        probes = [group.create_task(probe(target), name="probe") for target in targets]
+    ports = ingress_ports(service.endpoint.ports)
+    addresses = [f"{port.published_port}/{protocol_of(port)}" for port in ports]
+    return with_taken_ports([task.result() for task in probes], addresses, _ready_nodes(view))
+
+
+def with_taken_ports(
+    probes: Sequence[Probe], addresses: Sequence[str], nodes: Sequence[Node]
+) -> list[Probe]:
+    """Mark published ports, such as `53/udp`, that another program has on a node.
+
+    Nodes report those, so this also covers UDP, which cannot be probed.
+    """
+    taken = {
+        (address, node.hostname): port.reason
+        for node in nodes
+        for port in node.taken_ports
+        if (address := f"{port.port}/{port.protocol}") in addresses
+    }
+    if taken and not probes:  # so that one node's conflict is a warning, as with TCP
+        probes = [
+            Probe(address=address, host=node.hostname, outcome=ProbeOutcome.ANSWERED, detail="")
+            for node in nodes[:_MAX_HOSTS]
+            for address in addresses[:_MAX_ADDRESSES]
+        ]
+    return [found for found in probes if (found.address, found.host) not in taken] + [
+        Probe(address=address, host=host, outcome=ProbeOutcome.UNREACHABLE, detail=reason)
+        for (address, host), reason in taken.items()
+    ]
+
+
+def _ready_nodes(view: View) -> list[Node]:
+    return [node for node in view.nodes() if node.state is NodeState.READY and node.addr]
+
+
+def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
+    host_ports = {
+        task.node_id: task.status.ports
+        for task in view.tasks_of_service(service.id)
+        if task.wanted and task.status.state is TaskState.RUNNING
+    }
+    urls = urls_of(service.spec) if active_settings(view) else ()
+    nodes = _ready_nodes(view)
+    nodes.sort(key=lambda node: (node.id not in host_ports, node.hostname))
+    for node in nodes[:_MAX_HOSTS]:
+        for url in urls[:_MAX_ADDRESSES]:
+            yield ProbeTarget(
+                node.hostname, node.addr, 443 if url.startswith("https") else 80, url
+            )
+        if node.id in host_ports or not is_on(service.spec.labels, LOCAL_ONLY):
+            ports = (*ingress_ports(service.endpoint.ports), *host_ports.get(node.id, ()))
+            numbers = sorted({port.published_port for port in ports if port.protocol == "tcp"})
+            for number in numbers[:_MAX_ADDRESSES]:
+                yield ProbeTarget(node.hostname, node.addr, number)
+
+
+async def probe(target: ProbeTarget) -> Probe:
+    try:
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            outcome, detail = await _ask(target)
+    except ConnectionError as error:
+        outcome = ProbeOutcome.UNREACHABLE
+        detail = os.strerror(error.errno).lower() if error.errno else "connection closed"
+    except (OSError, EOFError, asyncio.LimitOverrunError) as error:
+        outcome, detail = ProbeOutcome.UNREACHABLE, failure_reason(error)
+    address = target.url or f"{target.port}/tcp"
+    return Probe(address=address, host=target.host, outcome=outcome, detail=detail)
+
+
+async def _ask(target: ProbeTarget) -> tuple[ProbeOutcome, str]:
+    url = URL(target.url.replace("://*.", "://shoal-probe."))
+    tls = None
+    if url.scheme == "https":  # certificate trust is reported separately
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    reader, writer = await asyncio.open_connection(
+        target.ip, target.port, ssl=tls, server_hostname=url.raw_host if tls else None
+    )
+    try:
+        if not target.url:
+            return ProbeOutcome.ANSWERED, ""
+        certificate = writer.get_extra_info("ssl_object").getpeercert(True) if tls else b""
+        writer.write(
+            f"GET {url.raw_path} HTTP/1.1\r\nHost: {url.raw_authority}\r\n"
+            "User-Agent: shoal-probe\r\nAccept: */*\r\nConnection: close\r\n\r\n".encode()
+        )
+        outcome, detail = await _read_response(reader, url)
+        if outcome is ProbeOutcome.ANSWERED and _TRAEFIK_CERTIFICATE in certificate:
+            return ProbeOutcome.DOUBTFUL, "no certificate for this name"
+        return outcome, detail
+    finally:
+        writer.transport.abort()
+
+
+async def _read_response(reader: asyncio.StreamReader, url: URL) -> tuple[ProbeOutcome, str]:
+    head = await reader.readuntil(b"\r\n\r\n")
+    line = _STATUS_LINE.match(head)
+    if line is None:
+        return ProbeOutcome.UNREACHABLE, "the response is not HTTP"
+    detail, status = line[1].decode(), int(line[2])
+    body = await reader.read(64) if status in (404, 503) else b""
+    if status in (502, 504) or body == _TRAEFIK_NO_SERVER:
+        return ProbeOutcome.BAD_GATEWAY, detail
+    if status >= 500 or body == _TRAEFIK_NO_ROUTE:
+        return ProbeOutcome.DOUBTFUL, detail
+    if status in _REDIRECTS and _redirects_to_itself(head, url):
+        return ProbeOutcome.DOUBTFUL, f"{detail}, {_REDIRECT_LOOP}"
+    return ProbeOutcome.ANSWERED, detail
+
+
+def _redirects_to_itself(head: bytes, url: URL) -> bool:
+    """Whether a response redirects to its own URL without setting a cookie."""
+    location = _LOCATION.search(head)
+    if location is None or b"\r\nset-cookie:" in head.lower():
+        return False
+    return location[1].decode("latin-1").removesuffix("/") == str(url).removesuffix("/")
