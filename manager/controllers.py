@@ -108,10 +108,13 @@ def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def _has_autoscaling(view: View) -> bool:
-    return any(SCALE_LABEL in service.spec.labels for service in view.services())
+    is_scaled = any(SCALE_LABEL in service.spec.labels for service in view.services())
+    return is_scaled or any(canary.is_resizable for canary in view.all_keyed(Canary))
 
 
 def _affects_autoscaling(event: Event, _: View) -> bool:
+    if isinstance(event.after, Canary):
+        return event.after.is_resizable
     return isinstance(event.after, Service) and SCALE_LABEL in event.after.spec.labels
 
 
@@ -315,7 +318,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         "autoscaling",
         Scope.LEADER,
         _autoscaler,
-        woken_by=(Service,),
+        woken_by=(Service, Canary),
         only_if=_affects_autoscaling,
         batch_seconds=1.0,
         retry=_every(1.0),

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from manager.autoscaling.candidates import CandidateSize, candidate_cpu
 from manager.autoscaling.observation import is_in_release, sample_of
 from manager.autoscaling.policy import Policy, Scaling
 from manager.autoscaling.room import blocks_own_update, replicas_without_room, room_for_replicas
@@ -17,6 +18,7 @@ from manager.traffic.watch import TrafficWatch
 from manager.view import is_stopped
 from shoal.common.clock import Clock, monotonic
 from shoal.model.autoscaling.settings import ScaleSettings, active_scale_settings
+from shoal.model.canary.records import Canary
 from shoal.model.changes import Group
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
@@ -42,6 +44,7 @@ class Autoscaler:
         self._clock = clock
         self._policies: dict[ServiceID, Policy] = {}
         self._ceilings: dict[ServiceID, _Ceiling] = {}
+        self._candidates: dict[ServiceID, CandidateSize] = {}
 
     async def reconcile(self) -> float | None:
         view, now = self._memory, self._clock.now()
@@ -60,13 +63,26 @@ class Autoscaler:
                 changed.append(policy)
         for gone in self._ceilings.keys() - self._policies.keys():
             del self._ceilings[gone]
+        groups += self._resize_candidates()
         if groups:
             outcome = await self._commit.commit(groups)
             for position, policy in enumerate(changed):
                 if position not in outcome.conflicts:
                     policy.note_change()
             await view.wait_for(outcome.revision)
-        return REPORT_SECONDS if self._policies else None
+        return REPORT_SECONDS if self._policies or self._candidates else None
+
+    def _resize_candidates(self) -> list[Group]:
+        known, self._candidates = self._candidates, {}
+        groups = []
+        for canary in self._memory.all_keyed(Canary):
+            if canary.is_resizable:
+                size = known.get(canary.candidate) or CandidateSize(
+                    self._memory, self._traffic.read
+                )
+                self._candidates[canary.candidate] = size
+                groups.append(size.resizing(canary, self._clock.now()))
+        return [group for group in groups if group is not None]
 
     def _settings_to_follow(self, service: Service) -> ScaleSettings | None:
         """Return the settings of a service that runs, unless they allow only one number."""
@@ -84,7 +100,10 @@ class Autoscaler:
             service=name, requests=bool(settings.requests), cpu=bool(settings.cpu)
         )
         traffic = self._traffic.read(watched)
-        policy.add(sample_of(view, service, settings, traffic, monotonic()))
+        sample = sample_of(view, service, settings, traffic, monotonic())
+        # An abort or a promotion gives the service its candidate's load too.
+        moved = candidate_cpu(view, self._traffic.read, service) if settings.cpu else 0.0
+        policy.add(sample._replace(cpu=sample.cpu + moved))
         replicas = effective_replicas(view, service)
         if (ceiling := self._ceiling(service, replicas)) is None:
             return policy.decide(replicas, room_for_replicas(view, service, replicas))

@@ -23,7 +23,7 @@ def sample_of(
     view: View, service: Service, settings: ScaleSettings, traffic: Traffic, now: float
 ) -> Sample:
     """Return the service's total load."""
-    cpu = _total_cpu(view, service, traffic) if settings.cpu else 0.0
+    cpu = total_cpu(view, service, traffic) if settings.cpu else 0.0
     return Sample(
         at=now,
         requests=traffic.requests_per_second,
@@ -32,7 +32,7 @@ def sample_of(
     )
 
 
-def _total_cpu(view: View, service: Service, traffic: Traffic) -> float | None:
+def total_cpu(view: View, service: Service, traffic: Traffic) -> float | None:
     """Return the replicas' CPU use in percent of one allowance; None while all warm up.
 
     A task that warms up counts at most as much as the others on average. A slot counts once,

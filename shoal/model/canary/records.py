@@ -88,7 +88,7 @@ class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
         settings: those of the new spec, with the share of `--canary`.
         share: the percentage of visitors that the new version gets now. The judge changes it,
             and may set it to 0 for a few seconds.
-        generation: part of the sticky cookie's name; a new one assigns all visitors again.
+        generation: part of the sticky cookie's value; a new one assigns all visitors again.
         preview_key: requests with this key reach the candidate; empty for an automatic canary.
         started_at: when it began to serve.
         deadline: when it is rolled back if it still has no result; None during a hold.
@@ -120,6 +120,16 @@ class Canary(KeyedObject, frozen=True, kw_only=True, gc=False):
     def is_routed(self) -> bool:
         """Whether the ingress sends requests to the candidate."""
         return self.phase in (CanaryPhase.SERVING, CanaryPhase.PROMOTING)
+
+    @property
+    def planned_share(self) -> int:
+        """The percentage that the candidate is sized for; 0 if the judge chooses the share."""
+        return 100 if self.mode is CanaryMode.PREVIEW else self.settings.share or 0
+
+    @property
+    def is_resizable(self) -> bool:
+        """Whether the candidate's replicas follow those of the service, and its own load."""
+        return self.phase is CanaryPhase.SERVING and self.planned_share > 0
 
     @property
     def has_ended(self) -> bool:

@@ -42,7 +42,8 @@ def candidate_spec(
             and name != run_options.PREFIX + run_options.PUBLISH
         )
     }
-    replicas = _replicas(view, replace(service, spec=spec), options)
+    share = 100 if options.preview else options.share or canary_settings(spec.labels).share
+    replicas = replicas_for_share(view, replace(service, spec=spec), share or 0)
     return ServiceSpec(
         name=spec.name[: SERVICE_NAME_LENGTH - len(ending)] + ending,
         labels=labels | {CANDIDATE_OF_LABEL: spec.name},
@@ -53,10 +54,9 @@ def candidate_spec(
     )
 
 
-def _replicas(view: View, updated: Service, options: CanaryOptions) -> int:
+def replicas_for_share(view: View, updated: Service, share: int) -> int:
     """Return enough tasks for the share. One is enough for any that the judge chooses."""
-    share = options.share or canary_settings(updated.spec.labels).share or 0
-    wanted = effective_replicas(view, updated) * (100 if options.preview else share)
+    wanted = effective_replicas(view, updated) * share
     return max(1, -(-wanted // 100))
 
 

@@ -42,7 +42,7 @@ class Load:
 
     def __init__(self, cluster):
         self.cluster = cluster
-        self.cores = self.start_cores = 0.0
+        self.cores = self.start_cores = self.candidate_cores = 0.0
         self.silent = ()
 
     def read(self, watched):
@@ -53,10 +53,9 @@ class Load:
             for task in tasks
             if task.wanted and task.status.state is TaskState.RUNNING
         }
+        cores = self.candidate_cores if "-canary-" in watched.service else self.cores
         loads = {
-            task: TaskLoad(
-                cores=self.cores / len(ages) + self.start_cores * (age < 20), age=age
-            )
+            task: TaskLoad(cores=cores / len(ages) + self.start_cores * (age < 20), age=age)
             for task, age in ages.items()
         }
         return Traffic(tasks=loads, silent=self.silent)
