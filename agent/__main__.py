@@ -183,7 +183,7 @@ async def _serve(
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
     router.bind_all(
-        RestoreHandlers(membership, commands, engine.volumes, config.manager_socket),
+        RestoreHandlers(membership, commands, engine, config.manager_socket),
         MeshHandlers(mesh, commands),
     )
     router.bind_lazily("replication", partial(_load_peer_handlers, replication))

@@ -9,7 +9,8 @@ from msgspec.structs import replace
 from agent.cluster.host_cluster import HostCluster
 from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.journal import Journal
-from agent.volumes.local_driver import Volumes
+from agent.engine import task_volumes
+from agent.engine.engine import Engine
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_headers
@@ -30,12 +31,12 @@ class RestoreHandlers:
         self,
         membership: HostCluster,
         commands: JoinAndLeave,
-        volumes: Volumes,
+        engine: Engine,
         manager_socket: Path,
     ) -> None:
         self._membership = membership
         self._commands = commands
-        self._volumes = volumes
+        self._engine = engine
         self._manager = UnixClient(LOCAL_MANAGER, manager_socket, caller_headers, max_idle=0)
 
     @handles(shoal_routes.HOST_STATE)
@@ -74,13 +75,15 @@ class RestoreHandlers:
                 statuses=last.statuses,
                 report=report,
             )
+        volumes = self._engine.volumes
         # The report includes plugin volumes, but its length is limited.
-        names = {*(volume.name for volume in self._volumes), *self._volumes.report.local}
-        outdated = dict(self._volumes.outdated)
+        names = {*(volume.name for volume in volumes), *volumes.report.local}
+        outdated = dict(volumes.outdated)
         return replace(
             state,
             volumes=tuple(sorted(names - outdated.keys())),
             outdated_volumes=tuple(outdated.values()),
+            task_volumes=tuple(task_volumes.of_tasks(self._engine)),
         )
 
 

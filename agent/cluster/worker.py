@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from agent.cluster.assignments import NOTHING
 from agent.cluster.journal import Entry, Journal, without_secrets
+from agent.cluster.restored_claims import with_lost_claims_marked
 from agent.cluster.status_report import Reports
 from agent.ingress.proxies import Proxies
 from agent.runtime.task_controller import Controller
@@ -124,6 +125,8 @@ class Worker:
         self._ended = asyncio.Event()
         self._strays_removed = False
         self.proxies: Proxies | None = None
+        self._incarnation = 0
+        """Of the assignments; `raise_stamp` can put the stamp ahead of them."""
         self.assign_volumes: Callable[[AssignedVolumes], Awaitable[None]] | None = None
         self.assign_replication: Callable[[AssignedReplication], None] = lambda _: None
         """Gets only what a manager sends: the replicators keep their own saved records."""
@@ -166,7 +169,7 @@ class Worker:
         content = await asyncio.to_thread(self._journal.load)
         self._journal_content = content
         self._statuses = dict(content.statuses)
-        self._assignments = content.assignments
+        self._assignments, self._incarnation = content.assignments, content.stamp.incarnation
         await self._assign_volumes()
         await self._set_up_network()
         if self.proxies is not None:
@@ -176,7 +179,9 @@ class Worker:
     async def apply(self, stamp: Stamp, assignments: Assignments) -> None:
         """Apply new assignments; return once they are journaled and in progress."""
         self.assign_replication(assignments.volumes.replication)  # first: writes wait for it
-        self._assignments = assignments
+        if stamp.incarnation != self._incarnation and self.assign_volumes is not None:
+            await self.assign_volumes(with_lost_claims_marked(self._assignments, assignments))
+        self._assignments, self._incarnation = assignments, stamp.incarnation
         self._payloads.update(assignments)
         self._journal_content = replace(self._journal_content, stamp=stamp)
         await self._save()

@@ -24,7 +24,9 @@ async def assign(engine: Engine, assigned: AssignedVolumes) -> None:
 
 def report(engine: Engine) -> HostVolumes:
     names = engine.volumes.report
-    details = VolumeDetails(host_mounts=engine.volumes.host_mounts, tasks=tuple(_tasks(engine)))
+    details = VolumeDetails(
+        host_mounts=engine.volumes.host_mounts, tasks=tuple(of_tasks(engine))
+    )
     return HostVolumes(local=names.local, other=names.other, details=details)
 
 
@@ -67,7 +69,8 @@ async def wait_for_adopted(engine: Engine, container: Container) -> None:
                     await other.next_change()
 
 
-def _tasks(engine: Engine) -> Iterator[TaskVolumes]:
+def of_tasks(engine: Engine) -> Iterator[TaskVolumes]:
+    """Yield the anonymous volumes of the apps' live tasks."""
     claimants = {claim.service for claim in engine.volumes.assigned.claimed if claim.adopted_at}
     for container in engine.registry:
         record, state = container.record, container.state

@@ -9,6 +9,7 @@ from shoal.model.assignment import Assignments, OutdatedVolume, Stamp
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.ids import TaskID
 from shoal.model.objects import KeyedObject, NodeReport, TaskStatus
+from shoal.model.volumes.locations import TaskVolumes
 
 SCHEDULED, MANUAL = "scheduled", "manual"
 
@@ -119,6 +120,7 @@ class HostState(msgspec.Struct, frozen=True, kw_only=True):
     report: NodeReport = NodeReport()
     volumes: tuple[str, ...] = ()
     outdated_volumes: tuple[OutdatedVolume, ...] = ()
+    task_volumes: tuple[TaskVolumes, ...] = ()
     manager: str = ""
 
 

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from manager.backup.restore import anonymous_volumes
 from manager.backup.restore.takeover import States
 from manager.backup.restore.volumes import lost_disk
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
@@ -63,6 +64,9 @@ def notes(
             claim.volume
             for claim in view.all_keyed(VolumeClaim)
             if claim.node_id in map(lost_disk, states) and view.service_named(claim.service)
+        ),
+        "anonymous volumes that were not found; their services may start with empty ones": (
+            anonymous_volumes.not_found(view, states)
         ),
         "replicated volumes that wait for a node, or for `shoal volume promote`": (
             _lacking_a_copy(view, states)

@@ -10,7 +10,15 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.backup.restore import adoption, conflicts, mesh_members, report, takeover, volumes
+from manager.backup.restore import (
+    adoption,
+    anonymous_volumes,
+    conflicts,
+    mesh_members,
+    report,
+    takeover,
+    volumes,
+)
 from manager.backup.restore.node_choice import NodeChoice
 from manager.backup.snapshot import Record, Snapshot, write_records
 from manager.backup.verification import checked_snapshot
@@ -82,6 +90,7 @@ def steps(
         lambda view: conflicts.remove_surplus(view, states, known),
         lambda view: volumes.follow_moves(view, states, now),
         lambda view: volumes.correct_claims(view, me, states),
+        lambda view: anonymous_volumes.record_current(view, states, now),
         lambda view: volumes.record_marks(view, states, now),
         lambda view: volumes.correct_volume_reports(view, states),
         lambda view: takeover.end_past_drains(view, known),

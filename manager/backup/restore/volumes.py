@@ -93,10 +93,12 @@ def correct_claims(view: View, me: NodeID, states: States) -> Iterator[Change]:
 
 
 def correct_volume_reports(view: View, states: States) -> Iterator[Change]:
-    """Remove volumes that no longer exist from the nodes' stored volume reports."""
+    """Remove deleted volumes from the nodes' stored reports, and add kept anonymous ones."""
     for node, state in states.items():
         if (known := view.keyed(NodeVolumes, node)) is not None:
-            kept = [name for name in known.report.local if name in state.volumes]
+            adopted = (c.name for c in state.assignments.volumes.claimed if c.adopted_at)
+            names = dict.fromkeys((*known.report.local, *adopted))
+            kept = [name for name in names if name in state.volumes]
             local = (*kept, *(mark.name for mark in state.outdated_volumes))
             yield Update(replace(known, report=replace(known.report, local=local)))
 

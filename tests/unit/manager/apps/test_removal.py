@@ -106,11 +106,11 @@ async def test_app_without_services_and_versions_leaves_no_record(shop: AppClust
 @simulated
 async def test_progress_of_a_rollout_is_no_input_of_a_plan(shop: AppCluster) -> None:
     document = project(db="slow", web=after("slow", "db"))
-    deploy = asyncio.create_task(shop.deploy(document))
-    await asyncio.sleep(5)
-    inputs = records_of(shop.memory, PLAN_INPUTS, "shop")
-    rollout = shop.memory.keyed(AppRollout, "shop")
-    await asyncio.sleep(45)
-    assert shop.memory.keyed(AppRollout, "shop") != rollout
-    assert records_of(shop.memory, PLAN_INPUTS, "shop") == inputs != []
-    await deploy
+    async with asyncio.TaskGroup() as group:
+        group.create_task(shop.deploy(document))
+        await asyncio.sleep(5)
+        inputs = records_of(shop.memory, PLAN_INPUTS, "shop")
+        rollout = shop.memory.keyed(AppRollout, "shop")
+        await asyncio.sleep(45)
+        assert shop.memory.keyed(AppRollout, "shop") != rollout
+        assert records_of(shop.memory, PLAN_INPUTS, "shop") == inputs != []

@@ -1,0 +1,90 @@
+"""Records the anonymous volumes that services use now, which a backup may not know. Pure.
+
+This has to precede the leader's first decision: a task that is replaced without the record gets
+a successor with empty volumes.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from manager.backup.restore.takeover import States
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
+from manager.orchestration.scheduler.outdated_copies import recording, records_of
+from manager.view import View, adopted_volumes
+from shoal.model.backup import HostState
+from shoal.model.changes import Change, Delete
+from shoal.model.objects import Node
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.states import TaskState
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, copy_name
+
+_Names = dict[str, str]
+"""The names of volumes by their paths in the container."""
+
+
+def record_current(view: View, states: States, now: datetime) -> Iterator[Change]:
+    """Give each service its current volumes, or keep them as outdated copies."""
+    newest = {
+        name: (node, names)
+        for identity, state in sorted(states.items(), key=lambda item: item[1].stamp)
+        if (node := view.node(identity)) is not None
+        for name, names in (_of_running_tasks(view, state) | _claimed(state)).items()
+    }
+    for name, (node, names) in newest.items():
+        service = view.service_named(name)
+        if service is None or not is_on(service.spec.labels, PIN_VOLUMES, default=True):
+            yield from recording(view, _as_outdated(name, node, names, now))
+            continue
+        record = view.keyed(AnonymousVolumes, service.id)
+        outdated = records_of(view, node.id, names.values())
+        # A node that was down during a move before the backup still has its old assignments.
+        if not (outdated and record is not None and record.node_id not in states):
+            yield from map(Delete, outdated)
+            yield from replacing(view, service, node, names, now)
+
+
+def not_found(view: View, states: States) -> Iterator[str]:
+    """Describe the recorded volumes whose node lacks them or has not responded."""
+    for service in view.services():
+        if (record := adopted_volumes(view, service)) is not None:
+            state = states.get(record.node_id)
+            for path, name in record.names.items():
+                if state is None or name not in state.volumes:
+                    yield f"{service.spec.name} ({path} on {record.hostname})"
+
+
+def _claimed(state: HostState) -> dict[str, _Names]:
+    """Return what the last leader had recorded, also for stopped services."""
+    found: dict[str, _Names] = {}
+    for claim in state.assignments.volumes.claimed:
+        if claim.adopted_at and claim.name in state.volumes:
+            found.setdefault(claim.service, {})[claim.adopted_at] = claim.name
+    return found
+
+
+def _of_running_tasks(view: View, state: HostState) -> dict[str, _Names]:
+    """Cover services without claims: scaled up, or under a leader before 0.3."""
+    return {
+        service.spec.name: dict(reported.names)
+        for reported in state.task_volumes
+        if reported.names and (task := view.task(reported.task_id)) is not None
+        if task.desired_state is not TaskState.REMOVE and task.status.state is TaskState.RUNNING
+        if (service := view.service(task.service_id)) and keeps_anonymous_volumes(view, service)
+    }
+
+
+def _as_outdated(
+    service: str, node: Node, names: _Names, now: datetime
+) -> Iterator[OutdatedCopy]:
+    for path, name in names.items():
+        yield OutdatedCopy(
+            id=OutdatedCopy.id_for(copy_name(node.id, name)),
+            created_at=now,
+            volume=name,
+            node_id=node.id,
+            hostname=name_of(node),
+            service=service,
+            moved_to=name_of(node),
+            path=path,
+        )
