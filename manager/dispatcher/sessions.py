@@ -274,7 +274,7 @@ class Sessions:
                 put
                 for put in report_writes
                 if (part := self._memory.part(put.key.decode())) is None
-                or encode(part.record) != put.value
+                or (part.raw or encode(part.record)) != put.value
             )
             guard = ModRevisionIs(f"{ROOT}node/{node}".encode(), known.guard)
             result = await self._kv.txn((guard,), tuple(ops))
@@ -329,12 +329,13 @@ class Sessions:
         while (known := self._memory.node(node)) is not None and not known.left:
             described = self._memory.part(key)
             report = described.record if described is not None else NodeReport()
+            last = encode(msgspec.structs.replace(report, left=True))
             result = await self._kv.txn(
                 (
                     ModRevisionIs(f"{ROOT}node/{node}".encode(), known.guard),
                     ModRevisionIs(key.encode(), described.revision if described else 0),
                 ),
-                (Put(key.encode(), encode(msgspec.structs.replace(report, left=True))),),
+                (Put(key.encode(), self._memory.rewritten(key, last)),),
             )
             await self._memory.wait_for(result.revision)
         session = self._open.get(node)

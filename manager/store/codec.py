@@ -2,7 +2,7 @@
 
 An object's main record omits what other writers store under separate keys (a task's reported
 status, a node's description) and store metadata (version, guard). Unknown fields are ignored,
-so that older managers can read newer records.
+so that older managers can read newer records; `unknown_fields` keeps them in a rewrite.
 """
 
 from datetime import datetime

@@ -158,7 +158,7 @@ class Commit:
         if isinstance(change, Delete):
             into.ops.extend(DeleteRange(name) for name in _keys_of(obj, key))
         else:
-            into.ops.append(Put(key, encode_object(obj)))
+            into.ops.append(Put(key, self._memory.rewritten(key.decode(), encode_object(obj))))
             wanted = keys.guard_keys(obj)
             into.ops.extend(_new_spec(obj, before))
             # Users' changes go to the audit log instead. Any manager can wake a service.

@@ -15,9 +15,10 @@ import msgspec
 
 from manager.keyed_kinds import KINDS
 from manager.store import keys
-from manager.store.codec import RoutesRecord, TaskRecord, decode, join_task
+from manager.store.codec import RoutesRecord, TaskRecord, decode, encode, join_task
 from manager.store.election import Leader
 from manager.store.tables import Tables
+from manager.store.unknown_fields import with_unknown_fields
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
@@ -80,10 +81,14 @@ class Entry(msgspec.Struct, frozen=True):
 
 
 class Part(msgspec.Struct, frozen=True):
-    """A decoded store value, and the revision at which it was written."""
+    """A decoded store value, and the revision at which it was written.
+
+    `raw` is the stored value if `record` does not encode to it, as when it has unknown fields.
+    """
 
     record: Any
     revision: int
+    raw: bytes = b""
 
 
 T = TypeVar("T")
@@ -185,6 +190,12 @@ class Memory(Tables):
         """Return the record of a key, with its revision."""
         return self._parts.get(key)
 
+    def rewritten(self, key: str, value: bytes) -> bytes:
+        """Return a key's next value, with the unknown fields of its present one."""
+        if (part := self._parts.get(key)) is None or not part.raw:
+            return value
+        return with_unknown_fields(part.raw, value, type(part.record))
+
     # -- for the feed --------------------------------------------------------------------------
 
     def apply(self, entries: Iterable[Entry], revision: int) -> tuple[Event, ...]:
@@ -256,7 +267,9 @@ class Memory(Tables):
         if entry.value is None:
             self._parts.pop(entry.key, None)
         else:
-            self._parts[entry.key] = Part(decode(entry.value, kind), entry.mod_revision)
+            record: object = decode(entry.value, kind)
+            raw = b"" if encode(record) == entry.value else entry.value
+            self._parts[entry.key] = Part(record, entry.mod_revision, raw)
         match table:
             case "usage":
                 part = self._parts.get(entry.key)
