@@ -34,7 +34,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
-from shoal.model.apps.settings import AppSettings, VersionSources
+from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
@@ -87,8 +87,10 @@ class Lifetime(Enum):
     """When a user removes its app or node."""
     HISTORY = auto()
     """When a user removes its app, or the app has neither services nor versions left."""
-    VOLUMES = auto()
-    """When a user removes its app, unless volumes that need the record are kept."""
+    DATA = auto()
+    """When a user removes its app with the volumes, or the app leaves no data behind."""
+    BIND_VOLUMES = auto()
+    """When a user removes its app, unless a volume of a project bind still exists."""
     CUSTOM = auto()
     """Only the code of its feature deletes it."""
 
@@ -121,8 +123,9 @@ KINDS = (
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
-    Kind(AppSettings, Owner.APP, Lifetime.OWNER),
-    Kind(AppBinds, Owner.APP, Lifetime.VOLUMES),
+    Kind(AppSettings, Owner.APP, Lifetime.DATA),
+    Kind(SettingsHold, Owner.APP, Lifetime.DATA),
+    Kind(AppBinds, Owner.APP, Lifetime.BIND_VOLUMES),
     Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
     Kind(AppImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),

@@ -30,7 +30,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
-from shoal.model.apps.settings import AppSettings, VersionSources
+from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import LastBackup
@@ -100,6 +100,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AppRollout()
                 | RolloutCheck()
                 | ExternalVolumes()
+                | SettingsHold()
                 | AppSettings()  # its handlers log the names that change
                 | VersionSources()
                 | VersionNote()

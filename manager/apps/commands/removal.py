@@ -1,10 +1,12 @@
-"""Removes an app and its history. Its volumes are kept, unless the caller asks."""
+"""Removes an app and its history. Volumes and their settings stay, unless the caller asks."""
 
 from collections.abc import Iterator
 from functools import partial
+from shlex import quote
 
 from msgspec.structs import replace
 
+from manager.apps.commands import kept_settings
 from manager.apps.records.settings import read_settings
 from manager.apps.records.versions import kept_versions, stored_versions
 from manager.apps.volumes.bind_volumes import known_volumes
@@ -64,8 +66,10 @@ class AppRemover:
         removal = await self._plan_objects(volumes)
         if self._nodes is not None:
             removal = await volumes.plan(self._nodes, removal)
-        has_objects = removal.services or removal.versions or _objects(self._memory, self._app)
-        has_settings = self._memory.keyed(AppSettings, self._app) is not None
+        has_objects = (
+            removal.services or removal.versions or removal.objects or removal.kept_objects
+        )
+        has_settings = self._memory.keyed(AppSettings, self._app) and not removal.kept_settings
         if not (has_objects or has_settings or removal.volumes or removal.is_incomplete):
             raise _not_found(self._memory, self._app)
         return removal
@@ -73,7 +77,9 @@ class AppRemover:
     async def _plan_objects(self, volumes: AppVolumes) -> AppRemoval:
         view, app = self._memory, self._app
         services, versions = list(view.services_of_app(app)), kept_versions(view, app)
-        objects = _objects(view, app)
+        keeps_settings = self._keeps_settings(volumes)
+        objects = self._removable(volumes)
+        secrets = [_description(item) for item in _objects(view, app) if item not in objects]
         unused = [item for item in objects if not _is_used_outside(view, app, item)]
         changes: list[Change] = [Delete(item) for item in (*services, *unused)]
         await self._operations.writer.admit([*changes, *self._recreations()])
@@ -81,7 +87,11 @@ class AppRemover:
         variables = [counted(len(values), "stored variable")] if values else []
         return AppRemoval(
             services=tuple(sorted(short_name(service.spec) for service in services)),
-            objects=(*sorted(map(_description, unused)), *variables),
+            objects=(
+                *sorted(map(_description, unused)),
+                *(() if keeps_settings else variables),
+            ),
+            kept_settings=(*sorted(secrets), *variables) if keeps_settings else (),
             versions=len(versions),
             kept_objects=tuple(
                 sorted(_description(item) for item in objects if item not in unused)
@@ -89,6 +99,19 @@ class AppRemover:
             kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
             volume_notes=volumes.anonymous,
         )
+
+    def _keeps_settings(self, volumes: AppVolumes) -> bool:
+        return self._nodes is None and kept_settings.are_needed(
+            self._memory, self._operations.sealer, self._app, volumes
+        )
+
+    def _removable(self, volumes: AppVolumes) -> list[_Shared]:
+        """Return the app's networks, secrets and configs, except secrets kept for its data."""
+        objects = _objects(self._memory, self._app)
+        if not self._keeps_settings(volumes):
+            return objects
+        kept = kept_settings.secret_ids(self._memory, self._operations.sealer, self._app)
+        return [item for item in objects if item.id not in kept]
 
     def _recreations(self) -> Iterator[Change]:
         """Yield hypothetical service creations, to authorize deleting their history."""
@@ -112,7 +135,7 @@ class AppRemover:
         removed: set[ServiceID] = set()
         while batch := await operations.writer.write(self._service_deletion):
             removed.update(batch)
-        for item in _objects(self._memory, self._app):
+        for item in self._removable(volumes):
             if isinstance(item, Network):
                 await operations.networks.remove_if_unused(item.id)
             else:
@@ -132,9 +155,13 @@ class AppRemover:
         view, app = self._memory, self._app
         kinds = kinds_of(Owner.APP, Lifetime.HISTORY, Lifetime.OWNER)
         if not known_volumes(view, app):
-            kinds += kinds_of(Owner.APP, Lifetime.VOLUMES)
-        deletions = map(Delete, records_of(view, kinds, app))
-        changes = (*deletions, *volumes.record_changes(self._clock.now()))
+            kinds += kinds_of(Owner.APP, Lifetime.BIND_VOLUMES)
+        changes = volumes.record_changes(self._clock.now())
+        if self._keeps_settings(volumes):
+            changes += kept_settings.holding(view, app, self._clock.now())
+        else:
+            kinds += kinds_of(Owner.APP, Lifetime.DATA)
+        changes += tuple(map(Delete, records_of(view, kinds, app)))
         return Group(changes, f"app {app} removed"), None
 
     def _service_deletion(self) -> tuple[Group, list[ServiceID]]:
@@ -154,6 +181,11 @@ class AppRemover:
 
 
 def _not_found(view: View, app: str) -> NotFound:
+    if view.keyed(AppSettings, app) is not None:
+        return NotFound(
+            f"app {app} not found: only its data, variables and secrets were kept."
+            f" `shoal rm {quote(app)} --volumes` deletes them for good, except host paths"
+        )
     service = view.service_named(app)
     if service is None or not caller_sees(owner := app_of(service.spec.labels)):
         return NotFound(f"app {app} not found")

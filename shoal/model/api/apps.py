@@ -185,6 +185,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         objects: networks, secrets and configs, such as `network shop_default`.
         versions: the length of its history.
         kept_objects: networks, secrets and configs kept because they are used outside the app.
+        kept_settings: stored secrets and variables kept because its data may need them.
         volumes: the volumes that are deleted with their data, as `NAME on NODE`.
         kept_volumes: the names of the volumes that stay.
         volume_notes: by kept volume, why it stays although its deletion was requested, or
@@ -197,6 +198,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     objects: tuple[str, ...] = ()
     versions: int = 0
     kept_objects: tuple[str, ...] = ()
+    kept_settings: tuple[str, ...] = ()
     kept_volumes: tuple[str, ...] = ()
     is_stopping: bool = False
     volumes: tuple[str, ...] = ()

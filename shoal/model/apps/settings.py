@@ -30,6 +30,12 @@ class AppSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
     sealed_text: bytes
 
 
+class SettingsHold(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Marks an app's settings as kept for the data that its removal left; keyed by app name."""
+
+    table = "app-settings-hold"
+
+
 class VersionSources(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The files and values that a version's specs came from, keyed by `<app>/<number>`."""
 

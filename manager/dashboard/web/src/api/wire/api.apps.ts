@@ -5,6 +5,7 @@ export interface AppRemoval {
   Objects?: string[];
   Versions?: number;
   KeptObjects?: string[];
+  KeptSettings?: string[];
   KeptVolumes?: string[];
   IsStopping?: boolean;
   Volumes?: string[];

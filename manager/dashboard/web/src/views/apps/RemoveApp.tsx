@@ -48,11 +48,12 @@ function Effects({ name }: { name: string }) {
         Objects = [],
         Versions = 0,
         KeptObjects = [],
+        KeptSettings = [],
         KeptVolumes = [],
         VolumeNotes = {},
       }) => (
         <>
-          <p>This deletes the app with its variables, secrets and domains, and cannot be undone:</p>
+          <p>This deletes the app with its domains, and cannot be undone:</p>
           <ul>
             {Services.length > 0 && (
               <li>
@@ -60,10 +61,14 @@ function Effects({ name }: { name: string }) {
               </li>
             )}
             {Objects.length > 0 && <li>{Objects.join(", ")}</li>}
+            {withVolumes && KeptSettings.length > 0 && <li>{KeptSettings.join(", ")}</li>}
             <li>{plural(Versions, "version")}</li>
           </ul>
           {KeptObjects.length > 0 && (
             <p class="muted">Kept, because others use them: {KeptObjects.join(", ")}.</p>
+          )}
+          {!withVolumes && KeptSettings.length > 0 && (
+            <p class="muted">Kept, because its data may need them: {KeptSettings.join(", ")}.</p>
           )}
           {KeptVolumes.length > 0 && (
             <>

@@ -1,0 +1,36 @@
+"""Decides whether a removed app's variables and secrets stay: its data may need a password."""
+
+from datetime import datetime
+
+from manager.apps.records.settings import present, read_settings
+from manager.apps.records.versions import kept_versions
+from manager.apps.specs.spec_entries import container_of
+from manager.apps.volumes.volume_removal import AppVolumes
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.apps.settings import SettingsHold
+from shoal.model.changes import Change, Create
+
+
+def are_needed(view: View, sealer: Sealer, app: str, volumes: AppVolumes) -> bool:
+    """Whether the app has settings, and leaves data in volumes or host paths."""
+    settings = read_settings(view, sealer, app)
+    if not (settings.values or settings.secret_names):
+        return False
+    return bool(volumes.names or volumes.anonymous or view.keyed(SettingsHold, app)) or any(
+        mount.type == "bind" and not mount.read_only
+        for version in kept_versions(view, app)
+        for spec in version.services.values()
+        for mount in container_of(spec).mounts
+    )
+
+
+def secret_ids(view: View, sealer: Sealer, app: str) -> set[str]:
+    """Return the Swarm secrets of `shoal secret set`. The project has the others' contents."""
+    return {entry.value for entry in present(read_settings(view, sealer, app).secrets).values()}
+
+
+def holding(view: View, app: str, now: datetime) -> tuple[Change, ...]:
+    """Return the change that makes a repeated removal keep the settings too."""
+    hold = SettingsHold(id=SettingsHold.id_for(app), created_at=now, updated_at=now)
+    return () if view.keyed(SettingsHold, app) else (Create(hold),)
