@@ -11,6 +11,7 @@ from functools import partial
 from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
 from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_volumes
 from agent.engine.container import Container
+from agent.engine.container_update import ContainerUpdate
 from agent.engine.engine import Engine
 from agent.engine.port_wait import PortWait
 from agent.engine.records import MountPoint
@@ -260,6 +261,12 @@ class EngineController:
                 routed=self._assignments().tasks.get(self._task.id, self._task).routed,
             )
         await self._secrets_and_configs.remove(self._task.id)
+
+    async def set_default_cpu_shares(self, shares: int) -> None:
+        """Give the container a CPU weight unless it has one. It is not restarted."""
+        container = self._existing_container()
+        if not container.record.host_config.cpu_shares:
+            await self._engine.update(container.id, ContainerUpdate(cpu_shares=shares))
 
     async def kill(self) -> None:
         """Kill the container immediately, without draining its connections."""

@@ -12,6 +12,7 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine
 from pathlib import Path
 
+import structlog
 from msgspec.structs import replace
 
 from agent.disk.secrets_and_configs import SecretsAndConfigs
@@ -20,14 +21,20 @@ from agent.engine.controller import EngineController, EngineControllers
 from agent.images.new_image import Draft, ImageMaker
 from agent.ingress.host_mounts import library_mounts, read_only_bind
 from agent.ingress.program import find_program
-from agent.ingress.proxy import MOUNTED, STUCK_SECONDS, USER, Proxy
+from agent.ingress.proxy import MOUNTED, USER, Proxy
+from agent.ingress.reload_timer import STUCK_SECONDS
 from agent.ingress.traefik_config import DIRECTORY, flags_with
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerConfig, Mount
+from shoal.model.errors import ClusterError
 from shoal.model.ingress.traefik_source import OLDEST_VERSION, PROXY_SERVICE, SOURCE_LABEL
 
+_log = structlog.get_logger(__name__)
+
 START_SECONDS = 120.0
+CPU_SHARES = 16 * 1024
+"""Every request needs Traefik, so it goes before other containers when CPU time is short."""
 _PROGRAM = "/traefik"
 _OLD_MANAGER = "this node's manager sends no routes: upgrade all managers"
 _STUCK = f"Traefik did not load its new routes within {STUCK_SECONDS} s and was killed"
@@ -110,6 +117,7 @@ class ProxyController:
         await self._make_directory()  # again, because a reboot removes it
         self._proxy.is_starting = True
         await self._engine.start()
+        await self._prioritize()  # afterwards, so that a kernel without CPU weights starts it
         try:
             async with asyncio.timeout(START_SECONDS):
                 await self._until(self._is_up_to_date, self._engine.wait)
@@ -125,10 +133,17 @@ class ProxyController:
                 " --traefik image`".format(*version, *OLDEST_VERSION)
             )
 
+    async def _prioritize(self) -> None:
+        try:
+            await self._engine.set_default_cpu_shares(CPU_SHARES)
+        except (ClusterError, OSError) as error:
+            _log.warning("Traefik runs without CPU priority", reason=str(error))
+
     def _is_up_to_date(self) -> bool:
         return self._proxy.is_ready and not self._proxy.is_behind
 
     async def wait(self) -> bool:
+        await self._prioritize()  # an agent before 0.4 may have started it
         proxy = self._proxy
         ended = await self._until(lambda: proxy.abandoned or proxy.is_stuck, self._engine.wait)
         if ended is None:  # failing makes the routing mesh use nodes with current routes

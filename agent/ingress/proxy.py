@@ -17,6 +17,7 @@ from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
 from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient, open_loopback
+from agent.ingress.reload_timer import ReloadTimer
 from agent.ingress.request_holding import HeldConnections, Wake
 from agent.ingress.stalled_clients import drop_stalled_clients
 from agent.ingress.traefik_config import LONG_UPLOAD_FLAGS, configuration_of, with_servers_of
@@ -41,8 +42,6 @@ _FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
 _CONNECTING_POLL_SECONDS = 0.05
 _SLOW_SECONDS = 8.0
-STUCK_SECONDS = 20
-"""Kill Traefik if a reload stalls this long, since stopping tasks wait for it."""
 _CLOSE_AFTER_SECONDS = 3.0
 """How long a backend stays reachable after its route is removed, for requests in flight."""
 
@@ -62,7 +61,7 @@ class Proxy:
         wanted: the desired configuration; None until a manager has sent it.
         abandoned: this node's manager sends no routes for it, so they would become stale.
         is_starting: the routing mesh sends it no connections yet, so its routes do not matter.
-        is_stuck: a pending configuration has not loaded for `STUCK_SECONDS`.
+        is_stuck: a pending configuration has not loaded in time; see `ReloadTimer`.
         version: Traefik's, known once it has loaded a configuration.
     """
 
@@ -156,12 +155,16 @@ class Proxy:
         return (self._pid, self.wanted.routing) if has_long_timeout else None
 
     async def _watch_progress(self) -> None:
-        """Detect a stuck Traefik; count ticks so that a host pause does not count."""
-        seconds = 0
-        while seconds <= STUCK_SECONDS:
+        """Detect a stuck Traefik. A reload needs CPU time for this agent too."""
+        timer: ReloadTimer | None = None
+        while timer is None or not timer.is_stuck():
             loads = self._loads
             await (asyncio.sleep(1) if self.serves_old_routes else self.next_change())
-            seconds = seconds + 1 if self.serves_old_routes and self._loads == loads else 0
+            if self.serves_old_routes and self._loads == loads:
+                timer = timer or ReloadTimer(self._pid, os.getpid())
+                timer.tick()
+            else:
+                timer = None
         self.is_stuck = True
         self._notify()
 

@@ -169,6 +169,12 @@ def test_task_keeps_running_until_traefik_with_stale_route_is_replaced(site: Sit
     eventually(site.both_tasks_answer, bool)
 
 
+def test_traefik_has_cpu_priority(site: Site) -> None:
+    traefik = container_of(site.cluster, EDGE, "shoal-ingress")
+    details = site.cluster.call(EDGE, f"/containers/{traefik}/json")
+    assert details["HostConfig"]["CpuShares"] > 1024
+
+
 def test_replaced_traefik_closes_keep_alive_connections(site: Site) -> None:
     cluster = site.cluster
     old = container_of(cluster, EDGE, "shoal-ingress")
