@@ -10,40 +10,62 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, is_finished
-from manager.orchestration.orchestrator.update_rules import rule_of
+from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of
 from manager.serving import is_deployed_app, is_on_down_node
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID
-from shoal.model.objects import Service, Task
-from shoal.model.states import TaskState, UpdateState
+from shoal.model.objects import Service, Task, UpdateStatus
+from shoal.model.states import FailureAction, TaskState, UpdateState
 
+BY_FAILURE = "due to failure or early termination of task"
+"""In the message of every pause that no user has requested."""
 RESUMES = "; it continues when the task's replacement runs"
-"""Ends the message of a pause that `decide` lifts. Any other pause waits for a user."""
 LONGEST_BACKOFF = timedelta(seconds=30)
+_RESUMED = {
+    UpdateState.PAUSED: UpdateState.UPDATING,
+    UpdateState.ROLLBACK_PAUSED: UpdateState.ROLLBACK_STARTED,
+}
 
 
 def is_restoring(view: View, service: Service) -> bool:
-    """Whether the service is in an app's automatic rollback, running or paused by a failure."""
+    """Whether an app's service is on its way back to the last spec that worked.
+
+    An automatic rollback clears the previous spec. It becomes an update if a command, such as
+    `shoal rollback`, sends the same spec again.
+    """
     status = service.update_status
-    if status is None or status.state is not UpdateState.ROLLBACK_STARTED:
-        return _awaits_resume(service)
-    return is_deployed_app(view, app_of(service.spec.labels))
+    if status is None or status.state not in (*_RESUMED, *_RESUMED.values()):
+        return False
+    if status.state in _RESUMED and BY_FAILURE not in status.message:
+        return False
+    is_way_back = service.previous_spec is None or rolls_back(service)
+    return is_way_back and is_deployed_app(view, app_of(service.spec.labels))
 
 
-def backoff(service: Service, now: datetime) -> timedelta:
+def backoff(view: View, service: Service, now: datetime) -> timedelta:
     """Return the least delay before the next try: a quarter of a paused rollback's age."""
-    if service.update_status is None or not _awaits_resume(service):
+    if (pause := _pause(view, service)) is None:
         return timedelta()
-    return min((now - service.update_status.started_at) / 4, LONGEST_BACKOFF)
+    return min((now - pause.started_at) / 4, LONGEST_BACKOFF)
+
+
+def awaited_tasks(view: View, service: Service) -> list[Task]:
+    """Return the restored tasks that do not run yet, if the rollback tolerates no failure."""
+    rule = rule_of(service)
+    is_tolerant = rule.max_failure_ratio or rule.failure_action is FailureAction.CONTINUE
+    if is_tolerant or not is_restoring(view, service):
+        return []
+    tasks = _restored_tasks(view, service)
+    return [t for t in tasks if t.wanted and t.status.state is not TaskState.RUNNING]
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Resume a service's rollback if all its restored tasks have run for the monitor period."""
     del ids
     service = view.service(ServiceID(key))
-    if service is None or service.update_status is None or not _awaits_resume(service):
+    if service is None or (pause := _pause(view, service)) is None:
         return NOTHING
     tasks = _restored_tasks(view, service)
     if is_stopped(view, service) or any(t.status.state is not TaskState.RUNNING for t in tasks):
@@ -52,16 +74,18 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     due = max((last_change_of(task, now) + monitor for task in tasks), default=now)
     if due > now:
         return Decision(wake_at=due)
-    status = replace(
-        service.update_status, state=UpdateState.ROLLBACK_STARTED, message="rollback resumed"
-    )
+    status = replace(pause, state=_RESUMED[pause.state], message="rollback resumed")
     progress = service.update and replace(service.update, slots=(), failed=())
     resumed = replace(service, update=progress, update_status=status, updated_at=now)
     return Decision(groups=(Group((Update(resumed),), reason=status.message),))
 
 
-def _awaits_resume(service: Service) -> bool:
-    return service.update_status is not None and service.update_status.message.endswith(RESUMES)
+def _pause(view: View, service: Service) -> UpdateStatus | None:
+    """Return the status of a rollback that a failure has paused."""
+    status = service.update_status
+    return (
+        status if status and status.state in _RESUMED and is_restoring(view, service) else None
+    )
 
 
 def _restored_tasks(view: View, service: Service) -> list[Task]:

@@ -235,7 +235,9 @@ def _restart_delay(make: TaskMaker, ended: Task, tasks: Sequence[Task]) -> timed
     if may_restart(ended, tasks) or (
         start_error(ended) and is_restoring(make.view, make.service)
     ):
-        return max(restart_rule(ended.service_spec).delay, backoff(make.service, make.now))
+        return max(
+            restart_rule(ended.service_spec).delay, backoff(make.view, make.service, make.now)
+        )
     return None
 
 

@@ -16,7 +16,12 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.orchestration.orchestrator.app_rollbacks import RESUMES, is_restoring
+from manager.orchestration.orchestrator.app_rollbacks import (
+    BY_FAILURE,
+    RESUMES,
+    awaited_tasks,
+    is_restoring,
+)
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
@@ -306,7 +311,11 @@ class _Step:
     def _begin_slots(
         self, watched: Sequence[UpdatedSlot]
     ) -> tuple[tuple[UpdatedSlot, ...], list[Group]]:
-        busy = sum(
+        known = {slot.task for slot in watched}
+        retries = [
+            t for t in awaited_tasks(self._make.view, self._service) if t.id not in known
+        ]
+        busy = len(retries) + sum(
             1
             for slot in watched
             if slot.settled_at is None or self._now < slot.settled_at + self._rule.delay
@@ -321,6 +330,10 @@ class _Step:
             key=lambda entry: (_has_running_task(entry[1]), entry[0]),
         )
         slots = list(watched)
+        if ranked:
+            slots += (
+                UpdatedSlot(task=t.id, begun_at=self._now) for t in retries if not t.ended
+            )
         groups: list[Group] = []
         for slot_key, tasks in ranked[: max(room, 0)]:
             task, group = self._replace(slot_key, tasks)
@@ -382,7 +395,7 @@ class _Step:
 
     def _apply_failure_action(self, task: TaskID) -> Service | None:
         """Return the service with its update paused or rolled back; None to continue."""
-        why = f"due to failure or early termination of task {task}"
+        why = f"{BY_FAILURE} {task}"
         if self._rule.failure_action is FailureAction.CONTINUE:
             return None
         if self._rollback:

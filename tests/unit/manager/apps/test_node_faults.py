@@ -3,8 +3,10 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.specs.readiness import update_state
+from shoal.model.changes import Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState, UpdateState
@@ -175,6 +177,40 @@ async def test_rollback_outlasts_the_restart_policy_if_no_task_ran(shop):
     await fail_rollback(shop, FULL, restart_policy={"max_attempts": 1})
     await asyncio.sleep(60)
     await assert_rollback_completes(shop)
+
+
+@pytest.mark.parametrize("order", ORDERS)
+@pytest.mark.parametrize("command", ["rollback", "deploy"])
+def test_repeated_rollback_stops_no_task_and_still_completes(command, order):
+    async def run(shop):
+        await fail_rollback(shop, FULL, **ORDERS[order])
+        for _ in range(2):
+            await asyncio.sleep(10)
+            old = site("old", **ORDERS[order])
+            verdict = await (shop.rollback(1) if command == "rollback" else shop.deploy(old))
+            assert not verdict.succeeded
+            assert running(shop).count("new") == 2
+        await assert_rollback_completes(shop)
+
+    simulated(run)()
+
+
+@pytest.mark.parametrize(
+    ("why", "resumes"),
+    [("due to failure or early termination of task x", True), ("on request", False)],
+)
+def test_pause_of_an_older_leader_ends_but_not_that_of_a_user(why, resumes):
+    async def run(shop):
+        await fail_rollback(shop, FULL)
+        service = shop.service("web")
+        status = replace(service.update_status, message=f"rollback paused {why}")
+        group = Group((Update(replace(service, update_status=status)),))
+        await shop.manager.operations.writer.write(lambda: (group, None))
+        shop.start_fault = lambda _: None
+        await asyncio.sleep(100)
+        assert ("new" not in running(shop)) == resumes
+
+    simulated(run)()
 
 
 @simulated
