@@ -25,14 +25,14 @@ SHOP, STAGING = "shop", "staging"
 EDGES = ("m1", "m2")
 MOST_REPLICAS = 3
 SETTLE_SECONDS = 180
-_GOOD = "echo $VERSION >/tmp/index.html"
-_BAD = r"""mkdir /tmp/cgi-bin; cd /tmp/cgi-bin; touch index.cgi; chmod +x index.cgi
-printf '#!/bin/sh\nprintf "Status: 500\\r\\n\\r\\n%s"' $VERSION >index.cgi"""
+_GOOD = "cd /dev/shm; echo $VERSION >index.html"  # works on a full disk too
+_BAD = r"""set -e; mkdir /tmp/cgi-bin; cd /tmp/cgi-bin; touch index.cgi; chmod +x index.cgi
+printf '#!/bin/sh\nprintf "Status: 500\\r\\n\\r\\n%s"' $VERSION >index.cgi; cd /tmp"""
 _SCALE = {SHOP: {"max": MOST_REPLICAS, "requests": 2}, STAGING: {"min": 0, "idle": "5s"}}
 
 
 def _project(app: str, version: str) -> dict[str, Any]:
-    script = f"{_BAD if version.startswith('bad') else _GOOD}; exec httpd -f -h /tmp"
+    script = f"{_BAD if version.startswith('bad') else _GOOD}; exec httpd -f"
     web = {
         "image": "demo/web:1",
         "command": ["sh", "-c", script],
@@ -65,6 +65,7 @@ class Releases:
         self._hosts = hosts
         self._addresses = public_addresses(hosts.plan)
         self._versions = (f"{'bad' if n % 2 else 'good'}-{n}" for n in itertools.count(1))
+        self._sent = "good-0"
         self.seen = Counter[str]()
         for host in EDGES:
             hosts.docker("m1", "node", "update", "--label-add=edge=true", host)
@@ -81,7 +82,8 @@ class Releases:
     def use(self, seed: float, stop: threading.Event) -> None:
         """Deploy once, and visit `shop` all the time and `staging` now and then."""
         chance = random.Random(seed)
-        project = _project(SHOP, next(self._versions))
+        version, self._sent = next(self._versions), ""
+        project = _project(SHOP, version)
         path = f"/shoal/v1/apps/{SHOP}/deploy"
         is_sent = False
         while not stop.wait(0.1):
@@ -89,6 +91,7 @@ class Releases:
                 is_sent = self._hosts.request(
                     chance.choice(MANAGERS), "POST", path, project
                 ).is_success
+                self._sent = version if is_sent else ""
             host = chance.choice(list(self._addresses))
             self._visit(host, STAGING if chance.random() < 0.03 else SHOP, 0.5)
 
@@ -109,6 +112,13 @@ class Releases:
         answer = self._visit(next(iter(self._addresses)), STAGING, 60)
         assert answer == "200 good-0", f"the request that woke staging got {answer}"
         self.seen["wakes"] += 1
+
+    def check_not_condemned(self) -> None:
+        """A good version must run after a fault that only kept one node from starting tasks."""
+        if self._sent.startswith("good"):
+            spec = self._require("GET", f"/services/{SHOP}_web")["Spec"]
+            runs = _version(spec["TaskTemplate"])
+            assert runs == self._sent, f"one node's fault rolled {self._sent} back to {runs}"
 
     def _await(self, violation: Callable[[], object]) -> None:
         eventually(violation, lambda found: not found, SETTLE_SECONDS, pause=1)
@@ -134,6 +144,8 @@ class Releases:
             yield f"version {newest['Version']} is unfinished"
         (web,) = (s for s in services if s["Spec"]["Name"] == f"{SHOP}_web")
         wanted, replicas = _version(web["Spec"]["TaskTemplate"]), _replicas(web["Spec"])
+        if (update := web.get("UpdateStatus")) and not update["State"].endswith("completed"):
+            yield f"the update of shop has not completed: {update['Message']}"
         if not 1 <= replicas <= MOST_REPLICAS:
             yield f"shop wants {replicas} replicas"
         running = [
@@ -145,6 +157,9 @@ class Releases:
             yield f"shop wants {replicas} tasks of {wanted}, and has {running}"
         if newest["State"] == "deployed" and not newest.get("Current"):
             yield f"version {newest['Version']} is deployed, but {wanted} runs"
+        yield from self._wrong_answers(wanted)
+
+    def _wrong_answers(self, wanted: str) -> Iterator[str]:
         expected = f"{500 if wanted.startswith('bad') else 200} {wanted}"
         for host in self._addresses:
             if (answer := self._visit(host, SHOP, 5)) != expected:

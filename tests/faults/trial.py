@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 from tests.e2e.cluster import eventually
 from tests.faults import checks, services
-from tests.faults.faults import FAULTS, Round
+from tests.faults.faults import FAULTS, Round, full_disk
 from tests.faults.hosts import HOSTS, Hosts
 from tests.faults.objects import Objects
 from tests.faults.releases import Releases
@@ -59,6 +59,8 @@ class Trial:
             running = checks.running_in_slots(self._hosts)
             _expect_none(checks.hasty_updates(self._witnessed()[known:], running))
         self.releases.check()
+        if [FAULTS[name] for name in names] == [full_disk]:
+            self.releases.check_not_condemned()
         self._await_convergence(with_apps=True)
 
     def finish(self) -> None:
