@@ -58,6 +58,7 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
         required_paths: the host paths that must not be created (`create_host_path: false`).
         domain_ports: the ports that the Compose file offers for a domain that names none. None
             if the service does not come from a file.
+        awaits_build: its image is not built yet, so `spec` has the one that runs.
     """
 
     spec: ServiceSpec
@@ -66,6 +67,7 @@ class AppService(msgspec.Struct, frozen=True, kw_only=True):
     required_paths: frozenset[str] = frozenset()
     binds: tuple[ProjectBind, ...] = ()
     domain_ports: frozenset[int] | None = None
+    awaits_build: bool = False
 
 
 class AppSpec(msgspec.Struct, frozen=True, kw_only=True):

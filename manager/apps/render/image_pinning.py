@@ -119,7 +119,8 @@ class ImagePinner:
             return service
         is_built = image_of(spec) in self._built
         self._notices += platform_notices(self._view, spec, pinned, is_built=is_built)
-        return replace(service, spec=pinned)
+        awaits_build = is_built and bool(self._request.unbuilt)
+        return replace(service, spec=pinned, awaits_build=awaits_build)
 
     async def _pin(self, service: AppService, reference: Reference) -> _Pin:
         name, policy = short_name(service.spec), service.pull_policy

@@ -1,15 +1,20 @@
 """Advances the services of a deploy or a start together, in the order that they need."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.canary.live_changes import (
+    deferred_services,
+    is_undone_by_abort,
+    with_dependencies,
+)
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.specs.service_watch import Trouble
+from manager.orchestration.orchestrator.slots import compare_specs
 from manager.view import View
+from shoal.model.canary.records import NOT_PROMOTED
 from shoal.model.rollouts import Phase
-from shoal.model.volumes.data_mounts import data_mounts
 
 _BUSY = (Phase.CANARY, Phase.REMOVING, Phase.WATCHING)
 
@@ -30,11 +35,11 @@ class ServiceGroup:
         self.services = {service.step.spec.name: service for service in services}
         self.is_done = self.is_held = False
         self._holding = [service for service in self.services.values() if service.holds]
-        needed = _with_dependencies(self._holding, self.services)
+        steps = {name: service.step for name, service in self.services.items()}
+        needed = with_dependencies(steps, (held.step.spec.name for held in self._holding))
         for name in needed:
             self.services[name].precedes_promotion = True
-        steps = {name: service.step for name, service in self.services.items()}
-        self._deferred = _deferred(steps, needed) if needed else set()
+        self._deferred = deferred_services(steps, needed) if needed else set()
 
     async def advance(self) -> None:
         """Advance each service by one step. Safe to retry after `Unavailable`."""
@@ -43,6 +48,7 @@ class ServiceGroup:
         watched = (service.step for service in services if service.phase is Phase.WATCHING)
         budget = AddressBudget(self._view, watched)
         self._writer.check_current()
+        self._give_up_failed_hold()  # a new leader must know why a dependency rolls back
         for name, service in self.services.items():
             if service.phase is not Phase.WAITING:
                 await service.advance(self.services, budget)
@@ -72,47 +78,21 @@ class ServiceGroup:
         )
 
     def _give_up_failed_hold(self) -> None:
-        """Skip all that waits for a promotion, once one of the held services has failed."""
+        """Once a held service has failed, skip what waits for it and undo its dependencies."""
         failed = next((s for s in self._holding if s.progress.failed and s.awaits_canary), None)
         for name, service in self.services.items() if failed else ():
             is_deferred = name in self._deferred and service.phase is Phase.WAITING
             is_unpromoted = service.holds and service.awaits_canary
             if failed and (is_deferred or is_unpromoted) and not service.progress.done:
-                service.skip(f"{failed.name} was not promoted")
+                service.skip(f"{failed.name} {NOT_PROMOTED}")
+        if failed and all(map(self._is_unwritten, self._holding)):
+            for service in self.services.values():
+                is_dependency = service.precedes_promotion and not service.holds
+                if is_dependency and is_undone_by_abort(self._view, service.step):
+                    service.undo(f"{failed.name} {NOT_PROMOTED}")
 
-
-def _with_dependencies(
-    chosen: Iterable[ServiceRollout], services: Mapping[str, ServiceRollout]
-) -> set[str]:
-    found: set[str] = set()
-    waiting = [service.step.spec.name for service in chosen]
-    while waiting:
-        if (name := waiting.pop()) not in found:
-            found.add(name)
-            waiting += [other.service for other in services[name].step.depends_on]
-    return found
-
-
-def _deferred(steps: Mapping[str, ServiceStep], needed: set[str]) -> set[str]:
-    """Return the services that wait for the promotion, so that an abort leaves them alone.
-
-    A new service does not wait, unless it takes over the data of one that does.
-    """
-    taken = {storage for name in needed for storage in steps[name].new_storage}
-    deferred = {
-        name
-        for name, step in steps.items()
-        if name not in needed and step.action not in (Action.CREATE, Action.KEEP)
-        if step.action is not Action.REMOVE or taken.isdisjoint(data_mounts(step.spec).values())
-    }
-    kept = {
-        storage
-        for name in deferred
-        if (before := steps[name].before) is not None
-        for storage in data_mounts(before.spec).values()
-    }
-    return deferred | {
-        name
-        for name, step in steps.items()
-        if name not in needed and not kept.isdisjoint(step.new_storage)
-    }
+    def _is_unwritten(self, held: ServiceRollout) -> bool:
+        """Whether a held service has its old spec, which needs no new dependency."""
+        present = self._view.service_named(held.step.spec.name)
+        is_old = present is None or not compare_specs(present.spec, held.step.spec)[0]
+        return held.awaits_canary and is_old

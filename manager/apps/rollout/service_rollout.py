@@ -83,6 +83,7 @@ class ServiceRollout:
         self._wake = OldVersionWake(view, writer, clock)
         self._watch: ServiceWatch | None = None
         self._rolls_back_for: Trouble | None = None
+        self._undone_for = ""
         self._removed_at = clock.now()
         self.name = short_name(step.spec)
         self.is_removal = step.action is Action.REMOVE
@@ -223,10 +224,21 @@ class ServiceRollout:
     def _goes_before_promotion(self) -> bool:
         return self.awaits_canary if self.holds else self.precedes_promotion
 
-    def skip(self, reason: str) -> None:
+    def skip(self, reason: str, word: str = "Skipped") -> None:
         """Leave the service as it is, because another one has failed."""
         self.phase = Phase.FAILED
-        self.show("Skipped", reason)
+        self.show(word, reason)
+
+    def undo(self, reason: str) -> None:
+        """Roll the update back, even after its success, because another service has failed."""
+        service = self._view.service_named(self.step.spec.name)
+        if self.phase is Phase.WAITING:
+            self.skip(reason)
+        elif self.phase is not Phase.FAILED and service and service.previous_spec:
+            is_own = compare_specs(service.spec, self.step.spec)[0]
+            if is_own or update_state(service) in ROLLBACK_STATES:
+                self.phase, self._undone_for = Phase.WATCHING, reason
+                self.show("Rolling back", reason)
 
     def _may_join(self, other: "ServiceRollout") -> bool:
         """Whether this sidecar may be updated before its owner `other` is ready.
@@ -296,7 +308,7 @@ class ServiceRollout:
             self.fail(Trouble("it was removed during the deploy"))
             return
         watch = self._watch = self._watch or self._new_watch(service)
-        harm = self._gate.harm(self.step) if self._gate is not None else ""
+        harm = self._undone_for or (self._gate.harm(self.step) if self._gate else "")
         if self._rolls_back_for is None and service.spec != self.step.spec:
             if update_state(service) in ROLLBACK_STATES:
                 await self._writer.restore_credentials(self.step)
@@ -312,7 +324,9 @@ class ServiceRollout:
     async def _conclude(self, service: Service, watch: ServiceWatch, harm: str) -> None:
         if self._rolls_back_for is not None:
             self.show("Rolling back", self._rolls_back_for.message)
-            if watch.is_settled or watch.trouble is not None:
+            if watch.is_settled and self._rolls_back_for.message == self._undone_for:
+                self.skip(self._undone_for, "Rolled back")
+            elif watch.is_settled or watch.trouble is not None:
                 self.fail(self._rolls_back_for)
         elif harm and service.previous_spec is not None:
             await self._writer.roll_back(service)

@@ -31,6 +31,7 @@ class RiskKind(StrEnum):
     VOLUME_DETACHED = "volume-detached"
     UNTRACKED_FILES = "untracked-files"
     DOMAIN_LOST = "domain-lost"
+    LIVE_BEFORE_PROMOTION = "live-before-promotion"
     DRAIN = "drain"
 
 

@@ -26,6 +26,11 @@ def why_not_meant(view: View, step: ServiceStep) -> str:
         return "it is not updated"
     if compare_specs(before.spec, spec)[1]:
         return "its tasks do not change"
+    return why_not_suited(view, spec, before)
+
+
+def why_not_suited(view: View, spec: ServiceSpec, before: Service) -> str:
+    """Return why canaries are not for this kind of service, or ""."""
     if not routes_of(spec).reach_own_tasks or active_settings(view) is None:
         return "the ingress serves no domain of it"
     if mode_of(spec) is not Mode.REPLICATED or replicas_of(spec) == 0:

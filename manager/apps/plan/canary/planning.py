@@ -15,6 +15,7 @@ from manager.apps.plan.canary.eligibility import (
     why_not_meant,
     why_settings_are_unused,
 )
+from manager.apps.plan.canary.live_changes import hold_risks, risks_before_build
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.plan.node_versions import old_nodes
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
@@ -62,7 +63,8 @@ async def with_canaries(
     what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
     if target.is_unbuilt:
         detail = f"which services get {what} is known only after the build"
-        return replace(plan, details=(*plan.details, detail))
+        risks = (*plan.risks, *risks_before_build(view, plan.services, target.app))
+        return replace(plan, details=(*plan.details, detail), risks=risks)
     held = _held_steps(view, plan.services)
     await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
     judged = [step.spec.name for step, _ in held if _is_judged(step)]
@@ -72,7 +74,8 @@ async def with_canaries(
         )
     details = (f"service {short_name(step.spec)} gets {what}" for step, _ in held)
     names = frozenset(step.spec.name for step, _ in held)
-    return replace(plan, held=names, details=(*plan.details, *details))
+    risks = (*plan.risks, *hold_risks(view, plan.services, names))
+    return replace(plan, held=names, details=(*plan.details, *details), risks=risks)
 
 
 def _ended_hold(view: View, plan: DeployPlan, options: CanaryOptions) -> Iterator[str]:

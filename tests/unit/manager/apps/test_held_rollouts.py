@@ -9,10 +9,14 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.records.versions import KEPT_VERSIONS
+from shoal.cli.apps.canary_decision import aborted
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Update
+from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, after, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 
@@ -77,3 +81,77 @@ async def test_hold_outlasts_engine_api_changes_of_another_service(cluster: Cana
     cluster.elect()
     assert (await cluster.decide("promote")).succeeded
     assert shop.images()["web"] == "new"
+
+
+PREVIEW = CanaryOptions(preview=True)
+
+
+def with_backends(image: str, **more):
+    return project(
+        web=web(image) | after(image, "api"),
+        api=after(image, "db"),
+        db={
+            "image": image,
+            "volumes": [{"type": "volume", "source": "data", "target": "/data"}],
+        },
+        worker=image,
+        **more,
+    ) | {"volumes": {"data": {}}}
+
+
+@with_canaries
+async def test_hold_names_what_goes_live_before_it_changes_anything(cluster: CanaryCluster):
+    shop = cluster.shop
+    await shop.deploy(with_backends("old"))
+    document = with_backends("new", added="new", later=after("new", "worker"))
+    assert await shop.risks(document) == []
+    for options in (PREVIEW, CanaryOptions(share=10)):
+        added, api, db = sorted(await shop.risks(document, canary=options))
+        assert added.startswith("service added: it starts in production")
+        assert "because web depends on it. `shoal abort` rolls it back" in api
+        assert "`shoal abort` does not undo that" in db
+    with pytest.raises(Conflict, match="service api: "):
+        await shop.deploy(document, canary=PREVIEW, confirmed=())
+    assert {shop.images()[name] for name in cluster.names()} == {"old"}
+    await shop.deploy(document, canary=PREVIEW)
+    live = {n for n in cluster.names() if shop.images()[n] == "new" and "canary" not in n}
+    assert live == {"added", "api", "db"}
+
+
+@with_canaries
+async def test_dry_run_names_a_dependency_that_is_not_built_yet(cluster: CanaryCluster):
+    document = project(web=web("web") | after("web", "api"), api="api")
+    await cluster.shop.deploy(document)
+    assert await cluster.shop.risks(document, canary=PREVIEW, unbuilt=("web",)) == []
+    [risk] = await cluster.shop.risks(document, canary=PREVIEW, unbuilt=("web", "api"))
+    assert risk.startswith("service api: ")
+
+
+@with_canaries
+async def test_abort_restores_dependencies_without_data(cluster: CanaryCluster):
+    shop = cluster.shop
+    await shop.deploy(with_backends("old"))
+    await shop.deploy(with_backends("new"), canary=PREVIEW)
+    await asyncio.sleep(60)
+    abort = cluster.group.create_task(cluster.decide("abort"))
+    await cluster.until(lambda: abort.done() or shop.images()["api"] == "old")
+    cluster.elect()
+    assert [failure.service for failure in (await abort).failures] == ["web"]
+    assert {name for name in cluster.names() if shop.images()[name] == "new"} == {"db"}
+    assert [image_of(shop.memory.task(t).service_spec)[:3] for t in shop.running("api")] == [
+        "old"
+    ]
+
+
+@with_canaries
+async def test_abort_fails_if_a_dependency_cannot_be_restored(cluster: CanaryCluster):
+    shop = cluster.shop
+    await shop.deploy(with_backends("old"))
+    await shop.deploy(with_backends("new"), canary=PREVIEW)
+    now = shop.manager.clock.now
+    shop.start_fault = lambda _: TaskStatus(
+        state=TaskState.FAILED, timestamp=now(), err="exit 1"
+    )
+    verdict = aborted(await cluster.decide("abort"))
+    assert not verdict.succeeded
+    assert {failure.service for failure in verdict.failures} == {"api", "web"}
