@@ -32,7 +32,7 @@ from shoal.model.public_addresses import NodeAddresses
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeRole, NodeState
+from shoal.model.states import NodeRole
 from shoal.model.volumes.locations import AnonymousVolumes
 
 K = TypeVar("K", bound=KeyedObject)
@@ -177,17 +177,6 @@ def ingress_of(view: View) -> Network | None:
 def mesh_of(view: View) -> MeshSettings | None:
     """Return the settings of the WireGuard mesh; None if the cluster has none."""
     return view.keyed(MeshSettings, MESH_SETTINGS)
-
-
-def nodes_without_image_sharing(view: View) -> list[Node]:
-    """Return the live nodes that can pull images only from registries."""
-    return [
-        node
-        for node in view.nodes()
-        if node.description is not None
-        and node.state is not NodeState.DOWN
-        and not node.shares_images
-    ]
 
 
 def managers_in(view: View) -> dict[NodeID, str]:

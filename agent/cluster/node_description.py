@@ -12,6 +12,7 @@ from agent.plugins.host import HostPlugins
 from shoal.common.engine_http import versions
 from shoal.common.host.config import HostConfig, label_map
 from shoal.common.pki.identity import CurrentIdentity
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import (
     EngineDescription,
@@ -67,7 +68,7 @@ class NodeDescriber:
                 engine=EngineDescription(
                     engine_version=versions.ENGINE,
                     labels={**label_map(self._config.labels), CAPABLE_LABEL: "true"},
-                    plugins=(*_PLUGINS, *self._plugins.entries()),
+                    plugins=(*_PLUGINS, *self._plugins.entries(), OWN_CAPABILITIES),
                 ),
             ),
             addr=self._config.address,

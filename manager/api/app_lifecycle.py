@@ -19,6 +19,7 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.app_lifecycle import LifecycleRequest, RunRequest, ScaleRequest
 from shoal.model.api.apps import DeployEvent
+from shoal.model.capabilities import Capability
 
 
 class LifecycleHandlers:
@@ -33,7 +34,7 @@ class LifecycleHandlers:
     @handles(shoal_routes.APP_STOP)
     async def stop(self, call: Call) -> web.StreamResponse:
         work = Stop(self._operations, self._clock, *await self._selection(call))
-        await require_new_managers(self._operations.memory, self._ask, "stopping an app")
+        await require_new_managers(self._operations.memory, self._ask, Capability.APP_STOP)
         return await _run(call, work)
 
     @handles(shoal_routes.APP_START)
@@ -67,7 +68,7 @@ class LifecycleHandlers:
     @handles(shoal_routes.APP_RUN)
     async def run(self, call: Call) -> web.StreamResponse:
         request, runs = await call.body(RunRequest), self._runs(call)
-        await require_new_managers(self._operations.memory, self._ask, "a one-off task")
+        await require_new_managers(self._operations.memory, self._ask, Capability.ONE_OFF_TASKS)
         service = await runs.create(request)
         stream = await call.stream("application/json")
         await runs.follow(service, stream.json)

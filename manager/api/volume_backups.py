@@ -27,6 +27,7 @@ from shoal.model.api.volume_backups import (
     RestoreRequest,
     VolumeSelection,
 )
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
 from shoal.model.errors import PermissionDenied, Unimplemented
 from shoal.model.volume_backups import AppRestore
@@ -174,7 +175,7 @@ class VolumeBackupHandlers:
         leader = self._backend.leader()
         if leader and leader != self._operations.me and (node := self._memory.node(leader)):
             ask = partial(agent_http.get, self._backend.agents)
-            await require_new_nodes(ask, (node,), "a scheduled backup of volumes")
+            await require_new_nodes(ask, (node,), Capability.VOLUME_BACKUPS)
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._operations.writer.write(lambda: (decide(), None))

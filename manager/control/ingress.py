@@ -3,12 +3,14 @@
 from cryptography import x509
 from msgspec.structs import replace
 
+from manager.capabilities import has_capability
 from manager.control.services import Services, ServiceUpdate
 from manager.control.store_writer import StoreWriter
 from manager.ingress.port_conflicts import how_to_free, web_ports
 from manager.ingress.status import ingress_status
-from manager.ingress.traefik_service import is_capable, proxy_service, proxy_spec
+from manager.ingress.traefik_service import proxy_service, proxy_spec
 from manager.view import View
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec
@@ -87,7 +89,9 @@ def _check_cluster(view: View) -> None:
             f"the ingress needs the name of service {PROXY_SERVICE}: remove it"
         )
     managers = (node for node in view.nodes() if node.manager and node.description)
-    if old := [node.hostname for node in managers if not is_capable(node)]:
+    if old := [
+        node.hostname for node in managers if not has_capability(view, node, Capability.INGRESS)
+    ]:
         raise FailedPrecondition(
             f"the ingress needs this version of Shoal on all managers: upgrade {', '.join(old)}"
         )

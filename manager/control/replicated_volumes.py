@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 
+from manager.capabilities import has_capability
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import why_not_for_copies
 from manager.orchestration.scheduler.replicated_volumes import exists
-from manager.orchestration.scheduler.volume_nodes import replication_of
 from manager.view import View
+from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
@@ -63,7 +64,11 @@ def check_managers(view: View) -> None:
 
 def _old_managers(view: View) -> str:
     """Name the managers that would ignore a replicated volume when they become the leader."""
-    old = [n for n in view.nodes() if n.manager and replication_of(view, n.id) is None]
+    old = [
+        n
+        for n in view.nodes()
+        if n.manager and not has_capability(view, n, Capability.REPLICATED_VOLUMES)
+    ]
     if not old:
         return ""
     return (

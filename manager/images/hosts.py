@@ -18,8 +18,9 @@ import structlog
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
+from manager.capabilities import has_capability, nodes_without_image_sharing
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
-from manager.view import View, nodes_without_image_sharing
+from manager.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.clock import monotonic
 from shoal.common.pki.image_tickets import Instant
@@ -33,6 +34,7 @@ from shoal.model.api.shoal_routes import (
 from shoal.model.apps.project_binds import SeedState, is_data_image
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.built_steps import BuiltStep
+from shoal.model.capabilities import Capability
 from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import Reference
 from shoal.model.ids import NodeID
@@ -122,7 +124,12 @@ class ImageHosts:
 
     def keepers(self) -> list[Node]:
         """Return nodes that can store image copies: managers, then workers if needed."""
-        able = [n for n in self._view.nodes() if n.state is NodeState.READY and n.shares_images]
+        able = [
+            n
+            for n in self._view.nodes()
+            if n.state is NodeState.READY
+            and has_capability(self._view, n, Capability.IMAGE_SHARING)
+        ]
         managers = [node for node in able if not _is_worker(node)]
         if len(managers) >= COPIES:
             return managers

@@ -10,11 +10,13 @@ from collections.abc import Iterator
 from functools import partial
 
 from manager.agents.connector import AgentConnector
+from manager.capabilities import has_capability
 from manager.controller_runner import Jobs
 from manager.images.copies import copy_image
 from manager.images.hosts import ImageHosts
 from manager.view import View
 from shoal.model.apps.project_binds import is_data_image
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Event
 from shoal.model.defaults import update_rule
 from shoal.model.formats.image_reference import parse_reference
@@ -99,4 +101,10 @@ class ImagePrefetch:
             and name not in image_names(task.service_spec)
         )
         nodes = (self._view.node(node_id) for node_id in node_ids if node_id is not None)
-        return [n for n in nodes if n and n.state is NodeState.READY and n.shares_images]
+        return [
+            n
+            for n in nodes
+            if n
+            and n.state is NodeState.READY
+            and has_capability(self._view, n, Capability.IMAGE_SHARING)
+        ]

@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
+from manager.capabilities import has_capability
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import (
     ingress_nodes,
-    is_capable,
     proxy_service,
     proxy_tasks,
 )
@@ -13,6 +13,7 @@ from manager.orchestration.orchestrator.global_mode import constraints_of
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down, is_wanted_and_running
 from manager.view import View, has_mesh, public_addresses_of
+from shoal.model.capabilities import Capability
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
 from shoal.model.ingress.domain_label import INGRESS_PORTS
@@ -44,7 +45,9 @@ def ingress_status(view: View) -> IngressStatus:
     }
     hosts = []
     for node in sorted(view.nodes(), key=lambda node: node.hostname):
-        state, message = _state(service, node, [t for t in current if t.node_id == node.id])
+        state, message = _state(
+            view, service, node, [t for t in current if t.node_id == node.id]
+        )
         if node.id in leaving and not is_down(node):
             message = "; ".join(filter(None, (message, _LEAVING)))
         hosts.append(_host(view, node, state, message))
@@ -80,14 +83,14 @@ def _host(view: View, node: Node, state: str, message: str) -> IngressHost:
     )
 
 
-def _state(service: Service, node: Node, tasks: Sequence[Task]) -> tuple[str, str]:
+def _state(view: View, service: Service, node: Node, tasks: Sequence[Task]) -> tuple[str, str]:
     if is_down(node):
         return "down", ""
     if taken := [
         port for port in node.taken_ports if (port.protocol, port.port) in INGRESS_PORTS
     ]:
         return "failed", "; ".join(map(str, taken))
-    if not is_capable(node):
+    if not has_capability(view, node, Capability.INGRESS):
         return "forwarding", "its version of Shoal has no ingress"
     if first_unmet(constraints_of(service.spec) or (), node) is not None:
         return "forwarding", "it does not have the label"

@@ -108,8 +108,3 @@ def is_chosen(view: View, node: Node) -> bool:
     if settings is None or not settings.spec.node_label:
         return True
     return matches(parse(_label_constraint(settings.spec)), node)
-
-
-def is_capable(node: Node) -> bool:
-    """Whether the node's version of Shoal has the ingress."""
-    return node.description is not None and CAPABLE_LABEL in node.description.engine.labels

@@ -17,6 +17,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.domains import DashboardDomainRequest, DomainChange, DomainStatus
+from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition
 
 
@@ -33,7 +34,7 @@ class DomainHandlers:
     async def change(self, call: Call) -> web.StreamResponse:
         request = await call.body(DomainChange)
         if request.add:  # an older manager would deploy the app without them
-            await require_new_managers(self._view, self._ask_agent, "shoal domain add")
+            await require_new_managers(self._view, self._ask_agent, Capability.APP_DOMAINS)
         return await self._rollouts.apply_domains(call, call.parts["app"], request)
 
     @handles(shoal_routes.DOMAIN_LIST)
@@ -55,7 +56,7 @@ class DomainHandlers:
         await self._backend.operations.barrier.wait()
         access.domain.checked(request.domain)
         await require_new_nodes(
-            self._ask_agent, list(self._view.nodes()), "a domain for the dashboard"
+            self._ask_agent, list(self._view.nodes()), Capability.DASHBOARD_DOMAIN
         )
         status = ingress_status(self._view)
         if status.configured and not status.on:

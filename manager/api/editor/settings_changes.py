@@ -13,6 +13,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.app_settings import SecretsChange, VariablesChange
+from shoal.model.capabilities import Capability
 
 
 class SettingsChangeHandlers:
@@ -27,7 +28,7 @@ class SettingsChangeHandlers:
         backend = self._backend
         requests = SettingsRequests(backend.operations, backend.clock, app)
         ask_agent = partial(agent_http.get, backend.agents)
-        feature = "storing variables and secrets"
+        feature = Capability.APP_SETTINGS
         await require_new_managers(backend.operations.memory, ask_agent, feature)
         return requests
 

@@ -27,6 +27,7 @@ from shoal.model.api.app_lifecycle import RunEvent, RunRequest
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS
 from shoal.model.apps.lifecycle import OneOff
 from shoal.model.apps.versions import app_of
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
 from shoal.model.ids import ServiceID
@@ -88,7 +89,7 @@ class Runs:
         tasks = self._memory.tasks_of_service(service.id)
         nodes = (self._memory.node(task.node_id) for task in tasks if task.node_id)
         # An older agent would never pass on the end of the input, and may drop output.
-        await require_new_nodes(self._ask, filter(None, nodes), "a one-off task")
+        await require_new_nodes(self._ask, filter(None, nodes), Capability.ONE_OFF_TASKS)
         await self._update(record, may_start=True)
 
     async def follow(

@@ -8,10 +8,12 @@ import msgspec
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
+from manager.capabilities import capabilities_of_version
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps.versions import short_name
-from shoal.model.autoscaling.settings import SCALE_KEY, SCALE_LABEL
+from shoal.model.autoscaling.settings import SCALE_LABEL
+from shoal.model.capabilities import Capability, reported_capabilities
 from shoal.model.endpoint_options import has_endpoint_options
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
@@ -23,38 +25,38 @@ from shoal.model.states import NodeState
 
 _SECONDS = 10.0
 _QUICK_SECONDS = 3.0
-_BEFORE_0_3 = ("0.1.", "0.2.")
+_Found = list[tuple[Node, frozenset[Capability] | None]]
+"""Nodes with their capabilities; None for an older node that did not respond."""
 
 
 class Feature(msgspec.Struct, frozen=True):
-    """A service spec feature that nodes before 0.3 do not implement.
+    """A service spec feature that older nodes do not implement.
 
     Attributes:
-        name: completes the sentence "service web uses ...".
         needs_answer: also block the deploy if a ready node does not report its version, because
             an old node would cause damage, such as starting a task on empty data.
     """
 
-    name: str
+    capability: Capability
     is_used: Callable[[ServiceSpec], bool]
     needs_answer: bool = False
 
 
 FEATURES = (
-    Feature("x-shoal-overlap", lambda spec: is_on(spec.labels, OVERLAP)),
-    Feature(SCALE_KEY, lambda spec: SCALE_LABEL in spec.labels),
-    Feature("a namespace of another service", is_sidecar),
-    Feature("a fixed address or an interface setting", has_endpoint_options),
-    Feature("a writable bind of the project's folder", has_bind_volume, needs_answer=True),
-    Feature("a read-only bind of the project's folder, or an image mount", mounts_image),
-    Feature("a domain for a port with its own TLS", lambda spec: TLS_PORT_LABEL in spec.labels),
+    Feature(Capability.OVERLAP, lambda spec: is_on(spec.labels, OVERLAP)),
+    Feature(Capability.AUTOSCALING, lambda spec: SCALE_LABEL in spec.labels),
+    Feature(Capability.SIDECARS, is_sidecar),
+    Feature(Capability.ENDPOINT_OPTIONS, has_endpoint_options),
+    Feature(Capability.BIND_VOLUMES, has_bind_volume, needs_answer=True),
+    Feature(Capability.IMAGE_MOUNTS, mounts_image),
+    Feature(Capability.TLS_PORTS, lambda spec: TLS_PORT_LABEL in spec.labels),
 )
 
 
 async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> None:
     """Raise `InvalidArgument` if the plan needs newer nodes. Nodes that are down are ignored.
 
-    Nodes are queried only if a service starts using a feature, or a network gets a new subnet.
+    Nodes are checked only if a service starts using a feature, or a network gets a new subnet.
     """
     new_uses = [
         (after, feature)
@@ -64,7 +66,12 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
     ]
     if not new_uses and not plan.extended_networks:
         return
-    old, silent = await _old_and_silent_nodes(view, ask)
+    found = await _capabilities(NodeQueries(ask, _SECONDS), _ready_nodes(view))
+    still_ready = {node.id for node in _ready_nodes(view)}
+    silent = sorted(
+        name_of(node) for node, has in found if has is None and node.id in still_ready
+    )
+    old = _lacking(found, Capability.FURTHER_SUBNETS)
     if plan.extended_networks and (old or silent):
         raise InvalidArgument(
             f"network {plan.extended_networks[0]} has too few addresses for this app,"
@@ -72,61 +79,58 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
             f" {', '.join(sorted(old + [f'{name} (no answer)' for name in silent]))}, or give"
             " the network another name to create a larger one"
         )
-    advice = (
-        f"upgrade {', '.join(old)}"
-        if old
-        else f"{', '.join(silent)} did not report a version within {_SECONDS:.0f} s, try again"
-    )
-    if refusals := [
-        f"service {short_name(spec)} uses {feature.name}, which needs Shoal 0.3 on all nodes:"
-        f" {advice}"
-        for spec, feature in new_uses
-        if old or (silent and feature.needs_answer)
-    ]:
+    retry = f"{', '.join(silent)} did not report a version within {_SECONDS:.0f} s, try again"
+    refusals = []
+    for spec, feature in new_uses:
+        needed = feature.capability
+        if (old := _lacking(found, needed)) or (silent and feature.needs_answer):
+            advice = f"upgrade {', '.join(old)}" if old else retry
+            refusals.append(
+                f"service {short_name(spec)} uses {needed.wording}, which needs Shoal"
+                f" {needed.since} on all nodes: {advice}"
+            )
+    if refusals:
         raise InvalidArgument.listing(refusals)
 
 
-async def require_new_managers(view: View, ask: AskAgent, feature: str) -> None:
+async def require_new_managers(view: View, ask: AskAgent, needed: Capability) -> None:
     """Raise if a manager is too old for a feature: as the leader, it would ignore it."""
     managers = (node for node in _ready_nodes(view) if node.manager is not None)
-    await require_new_nodes(ask, managers, feature)
+    await require_new_nodes(ask, managers, needed)
 
 
-async def require_new_nodes(ask: AskAgent, nodes: Iterable[Node], feature: str) -> None:
-    """Raise if one of these nodes reports a version before 0.3."""
-    if old := await old_nodes(ask, nodes):
-        raise FailedPrecondition(f"{feature} needs Shoal 0.3: upgrade {', '.join(old)}")
+async def require_new_nodes(ask: AskAgent, nodes: Iterable[Node], needed: Capability) -> None:
+    """Raise if one of these nodes is known to lack a capability."""
+    if old := await old_nodes(ask, nodes, needed):
+        raise FailedPrecondition(
+            f"{needed.wording} needs Shoal {needed.since}: upgrade {', '.join(old)}"
+        )
 
 
-async def old_nodes(ask: AskAgent, nodes: Iterable[Node]) -> list[str]:
-    """Return the names of those nodes that report a version before 0.3."""
-    old, _ = await _old_and_silent(NodeQueries(ask, _QUICK_SECONDS), nodes)
-    return old
+async def old_nodes(ask: AskAgent, nodes: Iterable[Node], needed: Capability) -> list[str]:
+    """Return the names of those nodes that are known to lack a capability."""
+    return _lacking(await _capabilities(NodeQueries(ask, _QUICK_SECONDS), nodes), needed)
 
 
-async def _old_and_silent_nodes(view: View, ask: AskAgent) -> tuple[list[str], list[str]]:
-    """Return the ready nodes that are older than 0.3, and the unresponsive ones."""
-    old, silent = await _old_and_silent(NodeQueries(ask, _SECONDS), _ready_nodes(view))
-    still_ready = {node.id for node in _ready_nodes(view)}
-    return old, sorted(name_of(node) for node in silent if node.id in still_ready)
+def _lacking(found: _Found, needed: Capability) -> list[str]:
+    return sorted(name_of(node) for node, has in found if has is not None and needed not in has)
 
 
-async def _old_and_silent(
-    queries: NodeQueries, nodes: Iterable[Node]
-) -> tuple[list[str], list[Node]]:
-    old: list[str] = []
-    silent: list[Node] = []
+async def _capabilities(queries: NodeQueries, nodes: Iterable[Node]) -> _Found:
+    """Return the nodes' capabilities. Only those that report none are queried."""
+    found: _Found = []
 
-    async def check(node: Node) -> None:
-        if (version := await queries.version(node.id)) is None:
-            silent.append(node)
-        elif version.startswith(_BEFORE_0_3):
-            old.append(name_of(node))
+    async def query(node: Node) -> None:
+        version = await queries.version(node.id)
+        found.append((node, None if version is None else capabilities_of_version(version)))
 
     async with asyncio.TaskGroup() as group:
         for node in nodes:
-            group.create_task(check(node), name=f"version of {node.id}")
-    return sorted(old), silent
+            if (reported := reported_capabilities(node)) is not None:
+                found.append((node, reported))
+            else:
+                group.create_task(query(node), name=f"version of {node.id}")
+    return found
 
 
 def _ready_nodes(view: View) -> list[Node]:

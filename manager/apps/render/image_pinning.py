@@ -16,7 +16,8 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService
 from manager.apps.intents.target import Target
 from manager.apps.render.platform_notices import platform_notices
-from manager.view import View, managers_in, nodes_without_image_sharing
+from manager.capabilities import nodes_without_image_sharing
+from manager.view import View, managers_in
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.versions import short_name

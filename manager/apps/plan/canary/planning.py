@@ -31,6 +31,7 @@ from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.versions import short_name
 from shoal.model.canary.records import Canary
 from shoal.model.canary.settings import MAX_SHARE, Judged, canary_settings
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Create, Delete
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ids import IdSource, ServiceID
@@ -128,7 +129,8 @@ async def _why_nodes_cannot(view: View, ask_agent: AskAgent) -> str:
     """Return which nodes to upgrade for a canary, or "". An upgrade keeps the old Traefik."""
     managers, proxies = (n for n in view.nodes() if n.manager is not None), ingress_nodes(view)
     nodes = {node.id: node for node in (*managers, *proxies)}
-    old = await old_nodes(ask_agent, (n for n in nodes.values() if n.state is NodeState.READY))
+    ready = (node for node in nodes.values() if node.state is NodeState.READY)
+    old = await old_nodes(ask_agent, ready, Capability.CANARIES)
     if not old:
         return ""
     then = f", then run {_REPLACE_TRAEFIK}" if any(name_of(n) in old for n in proxies) else ""

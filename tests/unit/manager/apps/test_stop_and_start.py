@@ -17,6 +17,7 @@ from manager.monitoring.problems.service_state import standing_of
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.volumes.locations import VolumeClaim
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
@@ -264,10 +265,10 @@ async def test_scale_refuses_other_modes_and_asks_before_sharing_a_volume(cluste
 
 @simulated
 async def test_old_manager_is_named_because_it_would_ignore_a_stop(cluster):
-    await require_new_managers(cluster.memory, cluster.answer, "stopping an app")
+    await require_new_managers(cluster.memory, cluster.answer, Capability.APP_STOP)
     cluster.agent_version = "0.2.0"
     with pytest.raises(FailedPrecondition, match=r"stopping an app needs Shoal 0\.3: upgrade "):
-        await require_new_managers(cluster.memory, cluster.answer, "stopping an app")
+        await require_new_managers(cluster.memory, cluster.answer, Capability.APP_STOP)
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,54 @@
+"""The features of Shoal that a node reports as implemented. Pure.
+
+The report is a plugin entry of the node's description. Managers of every version store that
+unchanged, so it is also correct behind an older manager and after a downgrade.
+"""
+
+from enum import Enum
+from functools import lru_cache
+
+from shoal.model.objects import Node
+from shoal.model.plugins import NOTE
+
+
+class Capability(Enum):
+    """A feature, with its first release and its name in messages. Never rename a member."""
+
+    IMAGE_SHARING = "0.2", "sharing images"
+    INGRESS = "0.2", "the ingress"
+    APP_DOMAINS = "0.3", "shoal domain add"
+    APP_SETTINGS = "0.3", "storing variables and secrets"
+    APP_STOP = "0.3", "stopping an app"
+    AUTOSCALING = "0.3", "x-shoal-scale"
+    BIND_VOLUMES = "0.3", "a writable bind of the project's folder"
+    CANARIES = "0.3", "a canary"
+    DASHBOARD_DOMAIN = "0.3", "a domain for the dashboard"
+    ENDPOINT_OPTIONS = "0.3", "a fixed address or an interface setting"
+    FURTHER_SUBNETS = "0.3", "a further subnet"
+    IMAGE_MOUNTS = "0.3", "a read-only bind of the project's folder, or an image mount"
+    ONE_OFF_TASKS = "0.3", "a one-off task"
+    OVERLAP = "0.3", "x-shoal-overlap"
+    REPLICATED_VOLUMES = "0.3", "a replicated volume"
+    SIDECARS = "0.3", "a namespace of another service"
+    TLS_PORTS = "0.3", "a domain for a port with its own TLS"
+    VOLUME_BACKUPS = "0.3", "a scheduled backup of volumes"
+
+    def __init__(self, since: str, wording: str) -> None:
+        self.since = since
+        self.wording = wording
+
+
+_ENTRY_TYPE = f"{NOTE}capabilities"
+OWN_CAPABILITIES = (_ENTRY_TYPE, " ".join(capability.name for capability in Capability))
+"""This release's entry in `EngineDescription.plugins`."""
+
+
+def reported_capabilities(node: Node) -> frozenset[Capability] | None:
+    """Return what a node reports, without names of later releases; None if it has no report."""
+    entries = node.description.engine.plugins if node.description is not None else ()
+    return next((_parsed(names) for kind, names in entries if kind == _ENTRY_TYPE), None)
+
+
+@lru_cache(maxsize=16)
+def _parsed(names: str) -> frozenset[Capability]:
+    return frozenset(filter(None, map(Capability.__members__.get, names.split())))
