@@ -184,7 +184,8 @@ def _not_found(view: View, app: str) -> NotFound:
     if view.keyed(AppSettings, app) is not None:
         return NotFound(
             f"app {app} not found: only its data, variables and secrets were kept."
-            f" `shoal rm {quote(app)} --volumes` deletes them for good, except host paths"
+            f" `shoal rm {quote(app)} --volumes` deletes those values and its named volumes"
+            " for good"
         )
     service = view.service_named(app)
     if service is None or not caller_sees(owner := app_of(service.spec.labels)):

@@ -100,4 +100,4 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
         note = removal.volume_notes.get(volume)
         yield f"- {keep} volume {volume} with its data" + (f": {note}" if note else "")
     for item in removal.kept_settings:
-        yield f"- {keep} {item}, which its data may need; --volumes deletes both"
+        yield f"- {keep} {item}, which its data may need"
