@@ -56,6 +56,7 @@ SHARED_MODULES = (
     "shoal.model.api.metrics",
     "shoal.model.api.repositories",
     "shoal.model.api.self_test",
+    "shoal.model.capabilities",
     "shoal.model.logs.search",
     "shoal.model.apps.lifecycle",
     "shoal.model.apps.names",
