@@ -30,6 +30,7 @@ from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
@@ -116,6 +117,7 @@ KINDS = (
     Kind(AppVersion, Owner.APP, Lifetime.HISTORY, is_numbered=True),
     Kind(VersionNote, Owner.APP, Lifetime.HISTORY, is_numbered=True),
     Kind(VersionSources, Owner.APP, Lifetime.HISTORY, is_numbered=True),
+    Kind(AppLedger, Owner.APP, Lifetime.HISTORY),
     Kind(AddressPlan, Owner.APP, Lifetime.HISTORY),
     Kind(AppEdits, Owner.APP, Lifetime.HISTORY),
     Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),

@@ -12,7 +12,6 @@ from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_
 from manager.apps.commands.runs import Runs
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
-from manager.apps.intents.scale import scale_target
 from manager.apps.plan.node_versions import require_new_managers
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -52,17 +51,15 @@ class LifecycleHandlers:
     @handles(shoal_routes.APP_SCALE)
     async def scale(self, call: Call) -> web.StreamResponse:
         request = await call.body(ScaleRequest)
-        await self._operations.barrier.wait()
-        target = scale_target(self._operations.memory, call.parts["app"], request)
         deployer = Deployer(self._operations, self._clock, self._ask)
         try:
-            rollout = await deployer.begin(target, request.timeout)
+            watch = await deployer.scale(call.parts["app"], request)
         except UnconfirmedRisks as error:
             response, send = await lasting_stream(call)
             await send(DeployEvent(unconfirmed=error.risks))
             return response
         response, send = await lasting_stream(call)
-        await rollout.run(send)
+        await watch.run(send)
         return response
 
     @handles(shoal_routes.APP_RUN)

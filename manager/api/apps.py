@@ -12,8 +12,9 @@ from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.commands.removal import AppRemover
 from manager.apps.records.stored_compose_files import KeptFiles
-from manager.apps.records.versions import history, missing_app
+from manager.apps.records.versions import missing_app
 from manager.apps.status.app import app_status
+from manager.apps.status.history import history
 from manager.apps.status.rollout import rollout_status
 from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.control.lookup import find_node
@@ -42,7 +43,7 @@ from shoal.model.validate.ingress import check_ingress
 
 if TYPE_CHECKING:
     from manager.apps.commands.deployer import Deployer
-    from manager.apps.intents.target import Target
+    from manager.apps.intents.kinds import Deploy, Rollback
     from manager.apps.rollout.following import Follower
     from manager.apps.rollout.progress import Send
 
@@ -109,10 +110,10 @@ class AppHandlers:
     @handles(shoal_routes.APP_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
         deployer, request = await self._deployer(), await call.body(DeployRequest)
-        target = await deployer.project(call.parts["app"], request)
+        intent = await deployer.project(call.parts["app"], request)
         if caller_apps():
             self._backend.access.images.check_names(NameChanges(given=request.build_tags))
-        return call.json(await deployer.dry_run(target))
+        return call.json(await deployer.dry_run(intent))
 
     @handles(shoal_routes.APP_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
@@ -127,13 +128,13 @@ class AppHandlers:
         if follower := await deployer.repeated(call.parts["app"], request.request_id):
             follower.email = request.email or ""
             return await roll_out(call, follower, ())
-        target = await deployer.project(call.parts["app"], request)
-        rollout = await _begin(call, deployer, target, request.timeout)
+        intent = await deployer.project(call.parts["app"], request)
+        rollout = await _begin(call, deployer, intent, request.timeout)
         if isinstance(rollout, web.StreamResponse):
             return rollout
-        rollout.email, notices = request.email or "", target.app.notices
+        rollout.email, notices = request.email or "", intent.app.notices
         try:
-            await self._files.keep(app_owner(target.app.name), request.written)
+            await self._files.keep(app_owner(intent.app.name), request.written)
         except ClusterError as error:  # the deploy has started and must continue
             notices += (f"the dashboard will not show the original Compose files: {error}",)
         return await roll_out(call, rollout, notices)
@@ -144,15 +145,15 @@ class AppHandlers:
         request = await call.body(RollbackRequest)
         if follower := await deployer.repeated(call.parts["app"], request.request_id):
             return await roll_out(call, follower, ())
-        target = await deployer.version(call.parts["app"], request)
-        rollout = await _begin(call, deployer, target, request.timeout)
+        intent = await deployer.version(call.parts["app"], request)
+        rollout = await _begin(call, deployer, intent, request.timeout)
         if isinstance(rollout, web.StreamResponse):
             return rollout
         from manager.apps.commands.request_check import RequestCheck
 
         check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
         verify = partial(check.send_verified, timeout=request.timeout)
-        return await roll_out(call, rollout, target.app.notices, verify)
+        return await roll_out(call, rollout, intent.app.notices, verify)
 
     @handles(shoal_routes.APP_MARK_FAILED)
     async def mark_failed(self, call: Call) -> web.StreamResponse:
@@ -187,13 +188,13 @@ class AppHandlers:
 
 
 async def _begin(
-    call: Call, deployer: "Deployer", target: "Target", timeout: int
+    call: Call, deployer: "Deployer", intent: "Deploy | Rollback", timeout: int
 ) -> "Follower | web.StreamResponse":
     """Start the rollout, or respond with the risky changes that need confirmation."""
     from manager.apps.commands.deployer import UnconfirmedRisks
 
     try:
-        return await deployer.begin(target, timeout)
+        return await deployer.begin(intent, timeout)
     except UnconfirmedRisks as error:
         stream = await call.stream("application/json")
         await stream.json(DeployEvent(unconfirmed=error.risks))

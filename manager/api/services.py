@@ -11,6 +11,7 @@ from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.rollout.scaling import client_update
 from manager.apps.specs.service_risks import service_risks
 from manager.apps.volumes.volume_options import changed_volumes
 from manager.control.autoscaled_services import shown_replicas
@@ -104,7 +105,7 @@ class ServiceHandlers:
         ignored = await self._ignored_volume_options(spec)
         await self._versions.before_write(spec)
         before, after = await self._backend.operations.services.update(
-            call.parts["id"], request
+            call.parts["id"], request, client_update
         )
         await self._versions.after_update(before.spec, after)
         view = self._backend.operations.memory

@@ -26,6 +26,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
@@ -98,6 +99,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AppEdits()
                 | AppOrigin()
                 | AppRollout()
+                | AppLedger()
                 | RolloutCheck()
                 | ExternalVolumes()
                 | SettingsHold()

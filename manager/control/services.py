@@ -1,6 +1,7 @@
 """Creates, updates, rolls back and removes services. Orchestrators change their tasks."""
 
 import random
+from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
 
@@ -25,7 +26,7 @@ from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import (
     endpoint_of,
     host_ports,
@@ -109,9 +110,17 @@ class Services:
         return await self._writer.write(decide, len(encode(spec)))
 
     async def update(
-        self, name_or_id: str, request: ServiceUpdate
+        self,
+        name_or_id: str,
+        request: ServiceUpdate,
+        storing: Callable[
+            [View, Service, Service], Sequence[Change]
+        ] = lambda _view, _old, new: (Update(new),),
     ) -> tuple[Service, ServiceSpec]:
-        """Update or roll back a service. Return the old service and its new spec."""
+        """Update or roll back a service. Return the old service and its new spec.
+
+        `storing` returns the changes that replace the old service with the new one.
+        """
         if request.rollback not in ("", "none", "previous"):
             raise invalid("rollback", f"unrecognized rollback option {request.rollback}")
         if request.registry_auth_from not in ("", "spec", "previous-spec"):
@@ -135,7 +144,10 @@ class Services:
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
             stop = self._memory.keyed(ServiceStop, service.id)  # even an equal spec starts it
-            changes = (Update(changed), *((Delete(stop),) if stop else ()))
+            changes = (
+                *storing(self._memory, service, changed),
+                *((Delete(stop),) if stop else ()),
+            )
             group = Group(changes, f"service {service.spec.name} updated")
             return group, (service, changed.spec)
 

@@ -16,17 +16,18 @@ from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import timeout_of
 from manager.apps.commands.deployer import Deployer
-from manager.apps.commands.editor import Edit, Editor, EditorSettings, base_of
+from manager.apps.commands.editor import EditedFiles, Editor, EditorSettings, base_of
 from manager.apps.commands.editor_settings import editor_settings, value_masks
 from manager.apps.commands.request_check import RequestCheck
+from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.masked_specs import has_driver_options, masked_spec
 from manager.apps.files.value_masks import ValueMasks
-from manager.apps.intents.target import Target
+from manager.apps.intents.kinds import Edit, Rollback
 from manager.apps.plan.preview import difference, ingress_notices, preview
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import missing_app, stored_versions
 from manager.apps.render.image_pinning import ImagePinner
-from manager.apps.render.overlay import restored_spec, with_settings
+from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
 from manager.apps.status.service_versions import kept_spec, spec_versions
 from manager.control.credentials import registry_auth_of
@@ -76,7 +77,9 @@ class SourceHandlers:
     @handles(shoal_routes.APP_SOURCE)
     async def app(self, call: Call) -> web.StreamResponse:
         if number := call.text("version"):
-            return await self._earlier_source(call, _specs(await self._version(call, number)))
+            return await self._earlier_source(
+                call, _specs((await self._version(call, number)).app)
+            )
         await self._backend.read(call)
         if not self._view.services_of_app(app := call.parts["app"]):
             return call.json(await self._source_of_removed(app))
@@ -107,7 +110,7 @@ class SourceHandlers:
         editor, edit = await self._edited(call, source)
         body = {"Text": source.text, "Name": source.name, "Others": source.others}
         if editor.app:
-            plan = await self._deployer.dry_run(edit.target)
+            plan = await self._deployer.dry_run(edit.intent)
             changes = tuple(change for change in plan.changes if change.action != "keep")
             path = shoal_routes.APP_EDIT.path(app=quote(editor.app, safe=""))
             send = Request(path=path, body={**body, "Base": editor.base})
@@ -121,7 +124,7 @@ class SourceHandlers:
             )
         else:
             (service,) = editor.services
-            (spec,) = _specs(edit.target) or named(self._view, [service.spec])
+            (spec,) = _specs(edit.intent.app) or named(self._view, [service.spec])
             shown = await self._preview_spec(service, spec)
             if edit.to_keep:
                 keep = Request(
@@ -131,9 +134,9 @@ class SourceHandlers:
         notices = tuple(
             dict.fromkeys(
                 (
-                    *edit.target.app.notices,
+                    *edit.intent.app.notices,
                     *shown.notices,
-                    *ingress_notices(self._view, _specs(edit.target)),
+                    *ingress_notices(self._view, _specs(edit.intent.app)),
                 )
             )
         )
@@ -144,13 +147,13 @@ class SourceHandlers:
         request = await call.body(AppEdit)
         editor, edit = await self._edited(call, request)
         timeout = timeout_of(call)
-        target = replace(edit.target, ingress_email="", canary=request.canary)
-        rollout = await self._deployer.begin(target, timeout)
+        intent = replace(edit.intent, ingress_email="", canary=request.canary)
+        rollout = await self._deployer.begin(intent, timeout)
         if edit.to_keep:
             await self._files.keep(app_owner(editor.app), edit.to_keep)
-        names = [short_name(spec) for spec in _specs(edit.target)]
+        names = [short_name(spec) for spec in _specs(edit.intent.app)]
         verify = partial(self._check.send_verified, names=names, timeout=timeout)
-        return await roll_out(call, rollout, edit.target.app.notices, verify if names else None)
+        return await roll_out(call, rollout, edit.intent.app.notices, verify if names else None)
 
     @handles(shoal_routes.SERVICE_SAVE_SOURCE)
     async def keep_text(self, call: Call) -> web.StreamResponse:
@@ -171,9 +174,7 @@ class SourceHandlers:
     @handles(shoal_routes.SERVICE_PREVIEW_VERSION)
     async def preview_version(self, call: Call) -> web.StreamResponse:
         (service,) = await self._services(call)
-        (spec,) = named(
-            self._view, [_visible(kept_spec(self._view, service, call.parts["number"]))]
-        )
+        spec = _visible(kept_spec(self._view, service, call.parts["number"]))
         spec, notices = await asyncio.to_thread(
             restored_spec, await self._copy(), self._operations.sealer, spec
         )
@@ -182,20 +183,18 @@ class SourceHandlers:
 
     @handles(shoal_routes.APP_PREVIEW_VERSION)
     async def preview_rollback(self, call: Call) -> web.StreamResponse:
-        target = await self._version(call, call.parts["number"])
-        running = self._view.services_of_app(target.app.name)
+        intent = await self._version(call, call.parts["number"])
+        running = self._view.services_of_app(intent.app.name)
         today = named(self._view, [_visible(service.spec) for service in running])
-        plan = await self._deployer.dry_run(target)
-        copy = await self._copy()
-        overlay = await asyncio.to_thread(with_settings, copy, self._operations.sealer, target)
-        restored = named(self._view, map(_visible, _specs(overlay.target)))
-        masks = await self._masks(target.app.name)
+        plan, rendered = await self._deployer.preview(intent)
+        restored = named(self._view, map(_visible, _specs(rendered)))
+        masks = await self._masks(intent.app.name)
         lines = await asyncio.to_thread(difference, today, restored, masks)
         changes = tuple(change for change in plan.changes if change.action != "keep")
-        app = quote(target.app.name, safe="")
+        app = quote(intent.app.name, safe="")
         rollback = shoal_routes.APP_ROLLBACK.path(app=app)
         requests = (
-            (Request(path=rollback, body={"Version": target.restores}),) if changes else ()
+            (Request(path=rollback, body={"Version": intent.version}),) if changes else ()
         )
         return call.json(
             Preview(
@@ -215,7 +214,7 @@ class SourceHandlers:
             return _visible_services(services)
         raise missing_app(self._view, call.parts["app"])
 
-    async def _version(self, call: Call, text: str) -> Target:
+    async def _version(self, call: Call, text: str) -> Rollback:
         if (number := parse_integer(text)) is None:
             raise InvalidArgument(f"version: expected a number, not {text!r}")
         return await self._deployer.version(call.parts["app"], RollbackRequest(version=number))
@@ -275,23 +274,25 @@ class SourceHandlers:
         text = await self._text(app, named(self._view, map(_visible, specs)))
         return call.json(Source(text=text, base=base))
 
-    async def _edited(self, call: Call, source: Source) -> tuple[Editor, Edit]:
+    async def _edited(self, call: Call, source: Source) -> tuple[Editor, EditedFiles]:
         editor = await self._editor(call, generated=not source.name)
         edit = await asyncio.to_thread(editor.edit, source)
-        target = await self._deployer.with_volumes_checked(edit.target)
-        return editor, replace(edit, target=await self._pinned(target, editor.services))
+        intent = replace(
+            edit.intent, app=await self._deployer.with_volumes_checked(edit.intent.app)
+        )
+        return editor, replace(edit, intent=await self._pinned(intent, editor.services))
 
     async def _preview_spec(self, service: Service, spec: ServiceSpec) -> Preview:
         today, masks = await self._copy(), await self._masks(app_of(service.spec.labels))
         now, ids = self._backend.clock.now(), self._operations.ids
         return await asyncio.to_thread(preview, today, service, spec, now, ids, masks)
 
-    async def _pinned(self, target: Target, services: Sequence[Service]) -> Target:
+    async def _pinned(self, intent: Edit, services: Sequence[Service]) -> Edit:
         """Pin new images to digests. Like Docker's CLI, only warn if one is missing."""
         images = {service.spec.name: image_of(service.spec) for service in services}
         new = {
             name: wanted
-            for name, wanted in target.app.services.items()
+            for name, wanted in intent.app.services.items()
             if image_of(wanted.spec) != images.get(name)
         }
         logins = {
@@ -303,16 +304,16 @@ class SourceHandlers:
         request = DeployRequest(document={}, credentials=logins)
         pinner = ImagePinner(self._view, self._operations.me, self._ask_agent, request)
         try:
-            app = (await pinner.pinned(Target(app=replace(target.app, services=new)))).app
+            app = await pinner.pinned(replace(intent.app, services=new))
         except InvalidArgument as error:
-            app = replace(target.app, notices=(*target.app.notices, str(error)))
+            app = replace(intent.app, notices=(*intent.app.notices, str(error)))
         return replace(
-            target, app=replace(app, services={**target.app.services, **app.services})
+            intent, app=replace(app, services={**intent.app.services, **app.services})
         )
 
 
-def _specs(target: Target) -> list[ServiceSpec]:
-    return [service.spec for service in target.app.services.values()]
+def _specs(app: AppSpec) -> list[ServiceSpec]:
+    return [service.spec for service in app.services.values()]
 
 
 def _visible(spec: ServiceSpec) -> ServiceSpec:

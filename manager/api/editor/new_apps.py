@@ -14,7 +14,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.new_app import deploy_request
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.files.pasted_project import PastedProject, read_pasted
-from manager.apps.intents.target import Target
+from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.preview import ingress_notices
 from manager.apps.records.settings import read_settings
 from manager.apps.records.stored_compose_files import KeptFiles
@@ -49,9 +49,9 @@ class NewAppHandlers:
         )
         if project.missing_variables or project.missing_secrets:
             return call.json(shown)
-        target = await self._target(app, project, request)
-        plan = await self._deployer.dry_run(target)
-        specs = [service.spec for service in target.app.services.values()]
+        intent = await self._intent(app, project, request)
+        plan = await self._deployer.dry_run(intent)
+        specs = [service.spec for service in intent.app.services.values()]
         notices = (*plan.notices, *ingress_notices(self._view, specs))
         return call.json(
             replace(shown, changes=plan.changes, notices=notices, risks=plan.risks)
@@ -62,11 +62,11 @@ class NewAppHandlers:
         """Deploy the app, even if the client leaves."""
         app, request = call.parts["app"], await call.body(NewApp)
         project = await self._project(app, request)
-        target = await self._target(app, project, request)
+        intent = await self._intent(app, project, request)
         self._check_unused(app)  # finding the images took time
         rollout, notices = (
-            await self._deployer.begin(target, request.timeout),
-            target.app.notices,
+            await self._deployer.begin(intent, request.timeout),
+            intent.app.notices,
         )
         try:
             await self._files.keep(app_owner(app), project.written)
@@ -93,11 +93,11 @@ class NewAppHandlers:
             read_pasted, app, request, settings.values, settings.secret_names
         )
 
-    async def _target(self, app: str, project: PastedProject, request: NewApp) -> Target:
+    async def _intent(self, app: str, project: PastedProject, request: NewApp) -> Deploy:
         deploy = await asyncio.to_thread(deploy_request, app, project, request)
-        target = await self._deployer.project(app, deploy)
-        notices = (*project.notices, *target.app.notices)
-        return replace(target, app=replace(target.app, notices=notices))
+        intent = await self._deployer.project(app, deploy)
+        notices = (*project.notices, *intent.app.notices)
+        return replace(intent, app=replace(intent.app, notices=notices))
 
     def _check_unused(self, app: str) -> None:
         if self._view.services_of_app(app):

@@ -9,6 +9,7 @@ from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.plan.node_versions import require_new_managers
+from manager.apps.records.settings import SECRET, VARIABLE
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -39,7 +40,7 @@ class SettingsChangeHandlers:
         checked = await requests.of_variables(request)
         audit = partial(requests.audit, "variable", checked)
         return await self._rollouts.apply(
-            call, app, "shoal env", checked.change, request, checked.notices, audit
+            call, checked.intent(app, VARIABLE), request, checked.notices, audit
         )
 
     @handles(shoal_routes.SECRETS_CHANGE)
@@ -49,5 +50,5 @@ class SettingsChangeHandlers:
         checked = await requests.of_secrets(request)
         audit = partial(requests.audit, "secret", checked)
         return await self._rollouts.apply(
-            call, app, "shoal secret", checked.change, request, checked.notices, audit
+            call, checked.intent(app, SECRET), request, checked.notices, audit
         )

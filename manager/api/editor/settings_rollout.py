@@ -14,14 +14,13 @@ from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.domain_edit import domain_change
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.commands.settings_rollout import SettingsRollout
-from manager.apps.intents.target import StoreChange
+from manager.apps.intents.kinds import ChangeSettings, ChangeValues
 from manager.apps.rollout.progress import Send
 from manager.apps.rollout.response_check import DOMAIN_SECONDS
 from shoal.common.engine_http.call import Call
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent
 from shoal.model.api.domains import DomainChange
-from shoal.model.apps.versions import SHOAL_DOMAIN
 
 
 class SettingsRollouts:
@@ -36,17 +35,15 @@ class SettingsRollouts:
     async def apply(
         self,
         call: Call,
-        app: str,
-        source: str,
-        change: StoreChange,
+        intent: ChangeValues,
         options: SettingsChange,
         notices: Iterable[str] = (),
         when_stored: Callable[[], Awaitable[None]] | None = None,
     ) -> web.StreamResponse:
-        """Roll out a change as a version of `source`, even if the client leaves."""
-        rollout = self._rollout(app, source, options)
+        """Roll out a change as a version, even if the client leaves."""
+        rollout = self._rollout(intent, options)
         try:
-            await rollout.begin(change)
+            await rollout.begin()
         except UnconfirmedRisks as error:
             return await _ask_to_confirm(call, error)
         if when_stored is not None:
@@ -67,11 +64,9 @@ class SettingsRollouts:
             canary=request.canary,
             request_id=request.request_id,
         )
-        rollout = self._rollout(app, SHOAL_DOMAIN, options)
+        rollout = self._rollout(edit.intent, options)
         try:
-            await rollout.begin(
-                edit.change, edit.removed, request.email if edit.service else None
-            )
+            await rollout.begin()
         except UnconfirmedRisks as error:
             return await _ask_to_confirm(call, error)
         response, send = await lasting_stream(call)
@@ -80,10 +75,10 @@ class SettingsRollouts:
         await rollout.run(send, verify, edit.service)
         return response
 
-    def _rollout(self, app: str, source: str, options: SettingsChange) -> SettingsRollout:
+    def _rollout(self, intent: ChangeSettings, options: SettingsChange) -> SettingsRollout:
         backend = self._backend
         return SettingsRollout(
-            backend.operations, backend.clock, self._deployer, app, source, options
+            backend.operations, backend.clock, self._deployer, intent, options
         )
 
 

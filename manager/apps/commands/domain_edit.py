@@ -6,9 +6,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.edits import converted
 from manager.apps.intents.domains import new_domains, parse_domains, record_changes, web_service
-from manager.apps.intents.target import StoreChange
+from manager.apps.intents.kinds import ChangeDomains
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import current_specs
 from manager.control.operations import Operations
@@ -27,10 +28,9 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class DomainEdit(NamedTuple):
-    """The change of the app's record, the removed domains, and the service of added ones."""
+    """The intent, and the service of added domains."""
 
-    change: StoreChange
-    removed: frozenset[str]
+    intent: ChangeDomains
     service: str
 
 
@@ -65,7 +65,13 @@ async def domain_change(
     def change(view: View) -> Sequence[Change]:
         return record_changes(view, app, current_specs(view, app), added, removed, clock.now())
 
-    return DomainEdit(change, removed, added[0].service if added else "")
+    intent = ChangeDomains(
+        app=AppSpec(name=app, services={}),
+        change=change,
+        removed=removed,
+        ingress_email=request.email if added else None,
+    )
+    return DomainEdit(intent, added[0].service if added else "")
 
 
 def _ports(

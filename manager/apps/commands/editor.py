@@ -13,10 +13,11 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.files.drift import Drift, Place, drift_of
-from manager.apps.files.edits import Converted, edit_target
+from manager.apps.files.edits import Converted
 from manager.apps.files.stored_project import read_project
 from manager.apps.files.value_masks import ValueMasks, with_references
-from manager.apps.intents.target import Target
+from manager.apps.intents.edit import edit_intent
+from manager.apps.intents.kinds import Edit
 from manager.apps.plan.preview import difference, text_difference
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.specs.service_specs import named
@@ -41,10 +42,10 @@ _CATCH_UP_CHARACTERS = 300_000
 _NAMED_PLACES = 8
 
 
-class Edit(msgspec.Struct, frozen=True):
-    """The target to deploy, and the files to store if they changed."""
+class EditedFiles(msgspec.Struct, frozen=True):
+    """The intent, and the files to store if they changed."""
 
-    target: Target
+    intent: Edit
     difference: tuple[str, ...]
     to_keep: WrittenProject | None
 
@@ -141,7 +142,7 @@ class Editor:
             notices=self._notices,
         )
 
-    def edit(self, source: Source) -> Edit:
+    def edit(self, source: Source) -> EditedFiles:
         """Validate edited files and return the resulting edit; raise with all errors."""
         if source.base not in ("", self.base):
             raise Conflict("another user has changed this since you opened it; reload it")
@@ -154,9 +155,9 @@ class Editor:
             )
         if not self.app:
             _check_single(after.files.document, short_name(self._stored[0]))
-        target = edit_target(self._view, before.files, after.files)
-        specs = {spec.name: spec for spec in self._stored if spec.name not in target.removed}
-        specs |= {name: service.spec for name, service in target.app.services.items()}
+        intent = edit_intent(self._view, before.files, after.files)
+        specs = {spec.name: spec for spec in self._stored if spec.name not in intent.removed}
+        specs |= {name: service.spec for name, service in intent.app.services.items()}
         masks = self._settings.masks
         lines = text_difference(before.project.texts, after.project.texts)
         if self._drift and (effect := difference(self._stored, specs.values(), masks)):
@@ -165,11 +166,11 @@ class Editor:
             self._has_files or after.project.texts[_NEW_FILE] == masks.text(specs.values())
         )
         if is_own and self.app:
-            target = replace(target, sources=self._sources(after))
+            intent = replace(intent, sources=self._sources(after))
         if not is_own or after.project == before.project:
-            return Edit(target, lines, None)
+            return EditedFiles(intent, lines, None)
         after.project.encoded()  # raises if it is too large to store
-        return Edit(target, lines, after.project)
+        return EditedFiles(intent, lines, after.project)
 
     def _texts(self, source: Source) -> dict[str, str]:
         given = {**source.others, self._shown.merged[0]: source.text}

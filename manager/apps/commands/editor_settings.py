@@ -9,23 +9,27 @@ from manager.apps.commands.editor import EditorSettings
 from manager.apps.files.drift import Place
 from manager.apps.files.uses import UseFinder
 from manager.apps.files.value_masks import ValueMasks
+from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import DeployedProject, ServiceSource
 from manager.apps.records.settings import Settings, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.render.refresh import Refresher
 from manager.apps.specs.spec_entries import entry_for
+from manager.apps.state.app_state import judged_history, read_state
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.versions import short_name
+from shoal.model.spec.service import ServiceSpec
 
 
 def editor_settings(
     view: View, sealer: Sealer, app: str, kept: WrittenProject | None
 ) -> EditorSettings:
     """Return the settings with which the editor reads `kept`, the app's stored files."""
-    settings, history = read_settings(view, sealer, app), SourceHistory(view, sealer, app)
+    state = read_state(view, sealer, judged_history(view, sealer, app))
+    settings, history = state.settings.stored, state.sources
     running = history.running()
     known = (source for sources in history.newest_first() for source in sources.values())
     source = next(
@@ -34,19 +38,20 @@ def editor_settings(
     )
     if settings == Settings():
         return EditorSettings(variables=source.project.variables, running=running)
-    refresher = Refresher(view, app, settings, running)
-    applied = refresher.wanted(source, "").applied
+    refresher = Refresher(view, state, running)
+    shown = state.settings.of_service()  # an edit applies no pending value
+    applied = refresher.wanted(source, ServiceSpec()).applied
     applied = replace(
         applied,
-        values={**applied.values, **settings.values},
-        secrets=applied.secrets | settings.secret_names,
+        values={**applied.values, **shown.values},
+        secrets=applied.secrets | shown.secret_names,
     )
     places: set[Place] = set()
     behind: dict[str, dict[str, str | None]] = {}
     for name, spec in current_specs(view, app).items():
         own, key = running[name], short_name(spec)
         uses = refresher.finder.of(own, spec)
-        names = refresher.changed_names(own, refresher.wanted(own, key), uses)
+        names = refresher.changed_names(own, refresher.wanted(own, ServiceSpec()), uses)
         behind[name] = {variable: own.value(variable) for variable in names}
         places.update(_places_of_settings(key, own, settings, has_old_values=bool(names)))
     return EditorSettings(
@@ -73,7 +78,9 @@ def _places_of_settings(
 def value_masks(view: View, sealer: Sealer, app: str) -> ValueMasks:
     if (settings := read_settings(view, sealer, app)) == Settings():
         return ValueMasks()
-    return _masks(view, app, settings, SourceHistory(view, sealer, app), UseFinder())
+    return _masks(
+        view, app, settings, SourceHistory(view, sealer, read_history(view, app)), UseFinder()
+    )
 
 
 def _masks(

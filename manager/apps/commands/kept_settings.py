@@ -2,8 +2,8 @@
 
 from datetime import datetime
 
+from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import present, read_settings
-from manager.apps.records.versions import kept_versions
 from manager.apps.specs.spec_entries import container_of
 from manager.apps.volumes.volume_removal import AppVolumes
 from manager.store.encryption import Sealer
@@ -19,7 +19,7 @@ def are_needed(view: View, sealer: Sealer, app: str, volumes: AppVolumes) -> boo
         return False
     return bool(volumes.names or volumes.anonymous or view.keyed(SettingsHold, app)) or any(
         mount.type == "bind" and not mount.read_only
-        for version in kept_versions(view, app)
+        for version in read_history(view, app).versions
         for spec in version.services.values()
         for mount in container_of(spec).mounts
     )

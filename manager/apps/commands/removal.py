@@ -7,8 +7,9 @@ from shlex import quote
 from msgspec.structs import replace
 
 from manager.apps.commands import kept_settings
+from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import read_settings
-from manager.apps.records.versions import kept_versions, stored_versions
+from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.bind_volumes import known_volumes
 from manager.apps.volumes.volume_removal import (
     AppVolumes,
@@ -76,7 +77,7 @@ class AppRemover:
 
     async def _plan_objects(self, volumes: AppVolumes) -> AppRemoval:
         view, app = self._memory, self._app
-        services, versions = list(view.services_of_app(app)), kept_versions(view, app)
+        services, versions = list(view.services_of_app(app)), read_history(view, app).versions
         keeps_settings = self._keeps_settings(volumes)
         objects = self._removable(volumes)
         secrets = [_description(item) for item in _objects(view, app) if item not in objects]

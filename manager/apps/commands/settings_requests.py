@@ -8,9 +8,10 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.intents.settings import SettingsChanges, imported_variables
-from manager.apps.intents.target import StoreChange
-from manager.apps.records.settings import read_settings
+from manager.apps.records.settings import VARIABLE, SettingKey, read_settings
 from manager.apps.status.settings import Reach, SettingsListing
 from manager.control.operations import Operations
 from manager.store.draft import Draft
@@ -35,6 +36,18 @@ class CheckedChange(Struct, frozen=True, kw_only=True):
     notices: tuple[str, ...]
     set_names: tuple[str, ...]
     removed_names: tuple[str, ...]
+
+    def intent(self, app: str, kind: str) -> ChangeValues:
+        """A change that names nothing is `shoal env apply`, which retries all failed values."""
+        keys = frozenset(
+            SettingKey(kind, name) for name in (*self.set_names, *self.removed_names)
+        )
+        return ChangeValues(
+            app=AppSpec(name=app, services={}),
+            change=self.change,
+            command="shoal env" if kind == VARIABLE else "shoal secret",
+            retried=keys or None,
+        )
 
 
 class SettingsRequests:

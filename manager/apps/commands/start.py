@@ -5,29 +5,23 @@ from collections.abc import Collection, Iterator
 from datetime import timedelta
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.plan.planner import Action, ServiceStep
-from manager.apps.records.versions import current_number
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.service_group import ServiceGroup
 from manager.apps.rollout.service_rollout import ServiceRollout
-from manager.apps.rollout.service_stops import starting
-from manager.apps.rollout.service_writer import ServiceWriter
+from manager.apps.rollout.service_writer import StartWriter
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
-from manager.control.services import ServiceUpdate, changed_service
-from manager.control.waking import waking
 from manager.replicas import is_asleep
 from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
-from shoal.model.apps.versions import AppVersion, short_name
-from shoal.model.changes import Change, Group, Update
+from shoal.model.changes import Update
 from shoal.model.defaults import is_job
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.formats.wording import first_names
@@ -53,7 +47,7 @@ class Start:
         self._operations = operations
         self._memory = view = operations.memory
         self._app = app
-        writer = _StartWriter(operations, clock, app)
+        writer = StartWriter(operations, clock, app)
         steps = _steps(view, app, names, restarts=restarts)
         self._group = ServiceGroup(
             view, writer, (ServiceRollout(step, view, writer, clock, timeout) for step in steps)
@@ -154,33 +148,3 @@ def _steps(
         yield ServiceStep(
             action=action, spec=spec, before=services[name], depends_on=depends_on
         )
-
-
-class _StartWriter(ServiceWriter):
-    """Starts a service for the action `create`, and replaces its tasks for `update`."""
-
-    @override
-    async def apply(self, step: ServiceStep) -> None:
-        def decide() -> tuple[Change, ...]:
-            view, now = self._memory, self._clock.now()
-            service = view.service_named(step.spec.name)
-            if service is None or step.before is None or service.spec != step.before.spec:
-                raise Conflict(f"service {short_name(step.spec)} was changed meanwhile")
-            if step.action is Action.UPDATE:
-                request = ServiceUpdate(spec=step.spec, version=service.version)
-                changed = changed_service(view, service, request, now)
-                return Update(changed), *self._amended_version(changed)
-            if is_asleep(view, service):
-                return waking(view, service.id, "it was started", now).changes
-            return starting(view, service, now) if is_stopped(view, service) else ()
-
-        if step.action is not Action.KEEP:
-            await self.commit(lambda: Group(decide(), "started"))
-            self._stopped.discard(step.spec.name)
-
-    def _amended_version(self, service: Service) -> Iterator[Change]:
-        """Put the new spec into the current version: restarts must not fill the history."""
-        number = current_number(self._memory, self._app)
-        if version := self._memory.keyed(AppVersion, f"{self._app}/{number}"):
-            services = {**version.services, service.spec.name: service.spec}
-            yield Update(replace(version, services=services))

@@ -5,6 +5,7 @@ from datetime import timedelta
 from functools import partial
 
 from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.records.app_records import AppRecords
 from manager.apps.rollout.progress import Send
 from manager.apps.rollout.service_stops import stopping
 from manager.apps.status.app import app_status
@@ -63,6 +64,7 @@ class Stop:
             # Stopping any service ends the app's rollout, and with it each canary.
             for notice in ended_hold_notices(view, view.services_of_app(self._app)):
                 await send(DeployEvent(notice=notice))
+        await AppRecords(self._operations, self._clock, self._app).catch_up()
         try:
             while self._waiting or self._deadlines:
                 await self._advance(send)

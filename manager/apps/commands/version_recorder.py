@@ -6,26 +6,24 @@ second write of a service, at another caller's write, or after a pause. Batches 
 memory: a manager restart during one creates an extra version.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Sequence
 
 import msgspec
-import structlog
 
 from manager.apps.records.app_records import AppRecords
+from manager.apps.records.history_store import read_history
 from manager.apps.records.version_notes import noting
-from manager.apps.records.versions import adding, settled, stored_versions, unstored_version
+from manager.apps.records.versions import stored_versions
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.versions import app_of
 from shoal.model.audit import Caller
-from shoal.model.changes import Group, Update
+from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
-
-_log = structlog.get_logger(__name__)
 
 PAUSE_SECONDS = 2.0
 STACK_PAUSE_SECONDS = 120.0
@@ -80,13 +78,14 @@ class VersionRecorder:
         if spec is None or not (app := app_of(spec.labels)):
             return
 
-        def decide() -> tuple[Group, None]:
-            version = unstored_version(self._memory, app)
-            changes = noting(self._memory, version, current_caller()) if version else ()
-            return Group(changes, f"author of app {app} stored"), None
+        def decide() -> Sequence[Change]:
+            history = read_history(self._memory, app)
+            if history.last_number == self._last_number(app):
+                return ()
+            return noting(self._memory, history.versions[-1], current_caller())
 
-        if decide()[0].changes:
-            await self._write(app, decide)
+        if decide():
+            await AppRecords(self._operations, self._clock, app).write(decide)
 
     async def before_removal(self, name_or_id: str) -> ServiceSpec | None:
         """Note that a service is about to be removed; return its spec."""
@@ -105,7 +104,8 @@ class VersionRecorder:
             batch = self._begin(app, PAUSE_SECONDS)
         batch.caller = caller
         if batch.after != self._last_number(app):
-            await self._store_version(app)
+            await self._operations.barrier.wait()  # without a quorum the request fails here
+            await AppRecords(self._operations, self._clock, app).catch_up()
             batch.after = self._last_number(app)
         batch.ends_at = monotonic() + batch.pause
         return batch
@@ -126,23 +126,3 @@ class VersionRecorder:
         return max(
             (version.number for version in stored_versions(self._memory, app)), default=0
         )
-
-    async def _store_version(self, app: str) -> None:
-        def decide() -> tuple[Group, None]:
-            version = unstored_version(self._memory, app)
-            changes = adding(self._memory, version) if version is not None else ()
-            for last in stored_versions(self._memory, app)[-1:]:
-                # Record the outcome of a deploy whose client disconnected, before the change
-                # hides it.
-                if version is None and (ended := settled(self._memory, last)) != last:
-                    changes = (Update(ended),)
-            return Group(changes, f"version of app {app} stored"), None
-
-        await self._operations.barrier.wait()  # without a quorum the request fails here, once
-        await self._write(app, decide)
-
-    async def _write(self, app: str, decide: Callable[[], tuple[Group, None]]) -> None:
-        try:
-            await self._operations.writer.write(decide)
-        except ClusterError as error:  # the request may be the one that frees a full store
-            _log.warning("version of an app not stored", app=app, reason=str(error))

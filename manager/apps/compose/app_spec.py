@@ -1,10 +1,14 @@
 """The result of converting a Compose document: an app's specs in dependency order."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterator, Mapping
 from enum import StrEnum
+from graphlib import CycleError, TopologicalSorter
 
 import msgspec
+from msgspec.structs import replace
 
+from shoal.model.api.apps import DeployRequest
+from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
@@ -87,3 +91,66 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
     external_volumes: frozenset[str] = frozenset()
     volume_keys: Mapping[str, str] = msgspec.field(default_factory=dict)
     notices: tuple[str, ...] = ()
+
+
+def in_order(
+    names: Collection[str], depends_on: Mapping[str, Mapping[str, str]]
+) -> dict[str, tuple[Dependency, ...]]:
+    """Return each service's dependencies among `names`, with dependencies first."""
+    waits = {
+        name: {
+            other: when for other, when in depends_on.get(name, {}).items() if other in names
+        }
+        for name in sorted(names)
+    }
+    try:
+        order = list(TopologicalSorter(waits).static_order())
+    except CycleError:  # deploying single services from different files can create a cycle
+        return dict.fromkeys(waits, ())
+    return {
+        name: tuple(
+            Dependency(service=other, condition=Condition(when))
+            for other, when in waits[name].items()
+        )
+        for name in order
+    }
+
+
+def with_services(app: AppSpec, services: Mapping[str, AppService]) -> AppSpec:
+    """Return the app with these services and only the objects that they use."""
+    used = {
+        reference for service in services.values() for reference in references_of(service.spec)
+    }
+    return replace(
+        app,
+        services=services,
+        networks=tuple(
+            network for network in app.networks if ("network", network.name) in used
+        ),
+        secrets=tuple(secret for secret in app.secrets if ("secret", secret.name) in used),
+        configs=tuple(config for config in app.configs if ("config", config.name) in used),
+    )
+
+
+def references_of(spec: ServiceSpec) -> Iterator[tuple[str, str]]:
+    """Yield the kind and name of each network, secret and config in a spec."""
+    yield from (
+        ("network", attachment.target)
+        for attachment in spec.task_template.networks or spec.networks
+    )
+    if (container := spec.task_template.container_spec) is not None:
+        yield from (("secret", secret.secret_name) for secret in container.secrets)
+        yield from (("config", config.config_name) for config in container.configs)
+
+
+def chosen_services(app: AppSpec, request: DeployRequest) -> set[str]:
+    """Return the keys of the services that a request deploys."""
+    chosen = set(request.services or app.services)
+    if unknown := sorted(chosen - app.services.keys()):
+        raise InvalidArgument(
+            f"no such service: {', '.join(unknown)}; the project has {', '.join(app.services)}"
+        )
+    for key, service in reversed(list(app.services.items())):
+        if key in chosen and not request.no_deps:
+            chosen.update(dependency.service for dependency in service.depends_on)
+    return chosen & app.services.keys()

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.render.domains import added_domains
+from manager.apps.records.settings import added_domains
 from manager.ingress.port_conflicts import web_ports
 from manager.view import View
 from shoal.model.apps.domains import AddedDomain, AppDomains, label_routes, own_routes

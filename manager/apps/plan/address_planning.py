@@ -11,7 +11,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.intents.target import Target
+from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import has_open_replicas
 from manager.control.fixed_addresses import check_address_free, networks_with_options
 from manager.control.lookup import visible_networks
@@ -50,8 +50,10 @@ def plan_addresses(view: View, target: Target, now: datetime) -> PlannedAddresse
     for network in sorted(
         filter(has_chosen_subnet, visible_networks(view)), key=lambda n: n.id
     ):
-        kept = stored.reserved.get(network.id, ()) if stored and target.is_edit else ()
-        if addresses := _fixed_on(network, (*wanted, *target.unchosen)) | set(kept):
+        kept = stored.reserved.get(network.id, ()) if stored and target.amends else ()
+        if addresses := _fixed_on(
+            network, (*wanted, *(target.deploy.unchosen if target.deploy else ()))
+        ) | set(kept):
             reserved[network.id] = tuple(sorted(addresses))
         was_small = stored is not None and network.id in stored.without_virtual_ips
         if not any(_is_on(network, spec) for spec in wanted):

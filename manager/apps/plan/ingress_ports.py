@@ -4,30 +4,25 @@ A service with a domain does not publish them (`manager.apps.compose.ports`). Th
 before planning, because the ingress is enabled only after the services are written.
 """
 
-import re
 from collections.abc import Iterator, Mapping
 
-from msgspec.structs import replace
-
-from manager.apps.intents.target import Target
+from manager.apps.render.target import Target
+from manager.apps.specs.spec_entries import port_number
 from manager.ingress.domain_ownership import dashboard_domain, routed_services
 from manager.ingress.port_conflicts import (
     EXAMPLE_DOMAIN,
     how_to_free,
-    is_web_port,
     other_ports_text,
     ports_text,
     web_ports,
 )
 from manager.ingress.traefik_service import proxy_service
 from manager.view import View
-from shoal.model.apps.domains import own_routes
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.defaults import endpoint_of, is_host_port
+from shoal.model.defaults import is_host_port
 from shoal.model.errors import InvalidArgument
-from shoal.model.ingress.domain_label import DOMAIN_LABEL, TLS_PORT_LABEL
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
-from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE
 from shoal.model.spec.service import PortConfig, ServiceSpec
 
 
@@ -58,47 +53,6 @@ def check_ingress_ports(view: View, target: Target, *, is_admin: bool) -> tuple[
             [f"{text}. Only an admin can turn it on: ask one to deploy" for text in handed_over]
         )
     return tuple(f"{text}: then run `shoal ingress on`" for text in handed_over if was_on)
-
-
-def with_present_domains(view: View, target: Target) -> Target:
-    """On rollback, keep current domains instead of republishing ports 80 and 443.
-
-    The ingress now owns these ports.
-    """
-    if proxy_service(view) is None:
-        return target
-    services, notices = dict(target.app.services), list(target.app.notices)
-    for name, service in target.app.services.items():
-        present, endpoint = view.service_named(name), endpoint_of(service.spec)
-        taken = list(filter(is_web_port, endpoint.ports))
-        if not taken or present is None or not (own := own_routes(present.spec.labels)):
-            continue
-        domains = {DOMAIN_LABEL: ",".join(route.text for route in own)}
-        kept = _domain_labels({**present.spec.labels, **domains}, taken)
-        ports = tuple(port for port in endpoint.ports if port not in taken)
-        spec = replace(
-            service.spec,
-            labels={**service.spec.labels, **kept},
-            endpoint_spec=replace(endpoint, ports=ports),
-        )
-        services[name] = replace(service, spec=spec)
-        notices.append(
-            f"service {short_name(spec)} keeps its domain {kept[DOMAIN_LABEL]} in place of"
-            f" {ports_text(taken)}, which the ingress uses now"
-        )
-    return replace(target, app=replace(target.app, services=services, notices=tuple(notices)))
-
-
-def _domain_labels(labels: Mapping[str, str], taken: list[PortConfig]) -> dict[str, str]:
-    """Return the domain labels to keep, pointed at port 80's old target port."""
-    names = (DOMAIN_LABEL, TLS_PORT_LABEL, DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
-    kept = {name: labels[name] for name in names if name in labels}
-    targets = [str(port.target_port) for port in taken if _number(port) == ("tcp", 80)]
-    if targets and DOMAIN_PORT_FROM_FILE in kept:
-        present = re.escape(kept[DOMAIN_PORT_FROM_FILE])
-        kept[DOMAIN_LABEL] = re.sub(rf":{present}\b", f":{targets[0]}", kept[DOMAIN_LABEL])
-        kept[DOMAIN_PORT_FROM_FILE] = targets[0]
-    return kept
 
 
 def _refuse(refusals: list[str]) -> None:
@@ -134,7 +88,7 @@ def _blocked_ingress(
     with_domain = [
         spec
         for spec in specs.values()
-        if DOMAIN_LABEL in spec.labels and not (target.is_edit and _has_domain(view, spec.name))
+        if DOMAIN_LABEL in spec.labels and not (target.amends and _has_domain(view, spec.name))
     ]
     for first in with_domain[:1]:
         name = short_name(first)
@@ -162,7 +116,7 @@ def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterato
             own
             for own in web_ports(spec)
             for other in web_ports(holder)
-            if _number(own) == _number(other)
+            if port_number(own) == port_number(other)
             and not (is_host_port(own) and is_host_port(other))
         ]
         if shared and app_of(holder.labels) != app_of(spec.labels):
@@ -172,10 +126,6 @@ def _clashes_with_apps(spec: ServiceSpec, holders: list[ServiceSpec]) -> Iterato
                 f" services a domain, {holder.name} first, with `shoal deploy --domain"
                 f" SERVICE={EXAMPLE_DOMAIN}`: the ingress then serves both"
             )
-
-
-def _number(port: PortConfig) -> tuple[str, int]:
-    return port.protocol or "tcp", port.published_port
 
 
 def _handed_over(view: View, spec: ServiceSpec) -> list[PortConfig]:

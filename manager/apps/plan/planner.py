@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, Dependency
-from manager.apps.intents.target import Target
+from manager.apps.intents.kinds import Rollback, Scale
 from manager.apps.plan.address_planning import (
     PlannedAddresses,
     check_addresses_free,
@@ -21,15 +21,22 @@ from manager.apps.plan.address_planning import (
 )
 from manager.apps.plan.name_clashes import name_clash_notices
 from manager.apps.plan.network_sizes import growth_changes
-from manager.apps.records import versions
+from manager.apps.plan.version import VersionPlan, idle_rollback_notice
+from manager.apps.records.history import History
+from manager.apps.records.history_store import history_changes
+from manager.apps.records.versions import current_specs
+from manager.apps.render.target import Target
 from manager.apps.specs.readiness import PAUSED, readiness_of, update_state
 from manager.apps.specs.service_specs import (
+    has_same_tasks,
     resolved,
     with_force_update,
     with_shared_volumes,
     with_update_defaults,
 )
 from manager.apps.specs.shared_objects import network_changes, payload_changes
+from manager.apps.state.app_state import AppState
+from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.apps.volumes.bind_volumes import record_changes
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
@@ -38,12 +45,11 @@ from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.scale import are_same_specs
 from shoal.model.apps.versions import (
-    EDIT,
-    SHOAL_DEPLOY,
     AppVersion,
     VersionState,
     app_of,
@@ -58,7 +64,6 @@ from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
 from shoal.model.objects import Service
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec_differences import differing_services
 from shoal.model.validate.autoscaling import SCALE_FIELD
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 from shoal.model.validate.spec_errors import plain_sentence
@@ -172,10 +177,17 @@ class Planner:
     """Builds the plan of one deploy."""
 
     def __init__(
-        self, view: Tables, target: Target, sealer: Sealer, now: datetime, ids: IdSource
+        self,
+        view: Tables,
+        state: AppState,
+        target: Target,
+        sealer: Sealer,
+        now: datetime,
+        ids: IdSource,
     ) -> None:
         self._view = view
         self._draft = Draft(view)
+        self._state = state
         self._target = target
         self._sealer = sealer
         self._now = now
@@ -200,18 +212,22 @@ class Planner:
                 raise InvalidArgument.listing(self._refusals)
         grown = self._plan_network_sizes()
         all_changes, self._changes = fold(self._changes), []
-        self._plan_version()
+        history, notices = self._plan_history()
         self._plan_bind_record()
-        last = versions.stored_versions(self._draft, self._target.app.name)[-1]
+        last = history.versions[-1]
         return DeployPlan(
             objects=tuple(self._objects),
             services=tuple(self._steps.values()),
             version=last,
-            is_last_version=last.services == versions.current_specs(self._draft, last.app),
+            is_last_version=are_same_specs(last.services, current_specs(self._draft, last.app)),
             version_changes=fold([*self._addresses.changes, *self._changes]),
             all_changes=all_changes,
             extended_networks=grown,
-            notices=(*self._addresses.notices, *name_clash_notices(self._draft, last.app)),
+            notices=(
+                *notices,
+                *self._addresses.notices,
+                *name_clash_notices(self._draft, last.app),
+            ),
         )
 
     def _apply(self, *changes: Change) -> None:
@@ -287,17 +303,23 @@ class Planner:
         action = Action.CREATE
         if before is not None:
             _check_owner(before, spec)
-            if not (self._target.restores or self._target.is_edit):
+            if self._target.deploy:
                 spec = keeping_one_shot(spec, before.spec)
             spec = with_force_update(spec, self._force_update(service, spec, before))
             action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
             if action is Action.RECREATE:
                 self._apply(Delete(before))
-        if not (self._target.restores or self._target.is_edit):
+        if self._target.deploy:
             spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
             if service.spec.update_config is None:
                 spec = with_stop_first(spec, self._addresses.full_networks)
         after = service_change(self._draft, spec, self._now, self._ids)
+        if (
+            isinstance(self._target.intent, Scale)
+            and before is not None
+            and before.spec == spec
+        ):
+            after = None  # a paused update stays paused
         if after is not None:
             self._apply(Update(after) if action is Action.UPDATE else Create(after))
         return ServiceStep(
@@ -305,7 +327,7 @@ class Planner:
             spec=spec,
             before=before,
             depends_on=service.depends_on,
-            credentials=self._target.credentials.get(spec.name, ""),
+            credentials=self._target.intent.credentials.get(spec.name, ""),
         )
 
     def _plan_network_sizes(self) -> tuple[str, ...]:
@@ -325,9 +347,10 @@ class Planner:
 
     def _check_orphans(self) -> None:
         """Refuse to start a renamed service on data that the old service still writes."""
+        orphans = self._target.deploy.orphans if self._target.deploy else ()
         writers = {
             storage: orphan.spec.name
-            for orphan in filter(None, map(self._view.service_named, self._target.orphans))
+            for orphan in filter(None, map(self._view.service_named, orphans))
             if not is_job(orphan.spec) or not readiness_of(self._view, orphan).is_ready
             for storage in data_mounts(orphan.spec).values()
             if ".Service." not in storage.source
@@ -345,18 +368,18 @@ class Planner:
     def _force_update(self, service: AppService, spec: ServiceSpec, before: Service) -> int:
         """Return the `force_update` counter, incremented if unchanged tasks must restart."""
         count = before.spec.task_template.force_update
-        if not compare_specs(before.spec, with_force_update(spec, count))[0]:
+        if isinstance(self._target.intent, Scale) or not has_same_tasks(before.spec, spec):
             return count
         followed = {wait.service for wait in service.depends_on if wait.restart}
         if is_sidecar(spec) and not readiness_of(self._view, before).completed:
             followed -= set(owner_names(spec))  # running tasks follow their owners anyway
         if (
-            spec.name in self._target.forced
+            (self._target.deploy and spec.name in self._target.deploy.forced)
             or any(map(self._gets_new_tasks, followed))
             or (not job_schedule(spec) and readiness_of(self._view, before).given_up)
         ):
             return count + 1
-        for last in versions.stored_versions(self._view, self._target.app.name)[-1:]:
+        for last in self._state.history.versions[-1:]:
             if last.state is VersionState.UNFINISHED and spec.name in last.services:
                 # An interrupted deploy left this restart pending.
                 return max(count, last.services[spec.name].task_template.force_update)
@@ -370,54 +393,28 @@ class Planner:
             map(self._gets_new_tasks, owners)
         )
 
-    def _plan_version(self) -> None:
-        """Plan a new app version if needed, and close any unfinished versions."""
-        app, draft = self._target.app.name, self._draft
-        if (unstored := versions.unstored_version(self._view, app)) is not None:
-            self._apply(*versions.adding(draft, unstored))
-        stored, version = versions.stored_versions(draft, app), self._new_version()
-        unfinished = [earlier for earlier in stored if earlier.state is VersionState.UNFINISHED]
-        is_same = all(step.action is Action.KEEP for step in self._steps.values())
-        if stored and stored[-1].services == version.services:
-            if not is_same and stored[-1].state is VersionState.FAILED:
-                again = replace(stored[-1], state=VersionState.UNFINISHED, updated_at=self._now)
-                self._apply(Update(again))
-        elif unfinished or not is_same or not versions.current_number(self._view, app):
-            self._apply(*(Update(self._closed(earlier)) for earlier in unfinished))
-            self._apply(*versions.adding(draft, version))
+    def _plan_history(self) -> tuple[History, tuple[str, ...]]:
+        """Plan the version and its sources. Return the history after that, and notices."""
+        state, target, intent = self._state, self._target, self._target.intent
+        changes = any(step.action is not Action.KEEP for step in self._steps.values())
+        planned = VersionPlan(self._view, self._draft, state, target, self._now)
+        history, notices = planned.history(changes_services=changes), target.notices
+        version = history.matching(current_specs(self._draft, history.app))
+        if version is not None and not isinstance(intent, Scale):
+            facts = replace(history.facts(version), sources=(), stale=target.stale)
+            history = history.with_version(version, facts)
+            self._apply(*state.sources.recording(version.number, target.sources, self._now))
+        self._apply(*history_changes(self._view, history))
+        is_idle = not changes and history.versions[-1].state is not VersionState.UNFINISHED
+        if isinstance(intent, Rollback) and is_idle:
+            services = self._view.services_of_app(history.app)
+            if not any(is_stopped(self._view, service) for service in services):
+                notices += (idle_rollback_notice(history, intent),)
+        return history, notices
 
     def _plan_bind_record(self) -> None:
-        app, binds = self._target.app.name, self._target.binds
+        app, deploy = self._target.app.name, self._target.deploy
+        binds = deploy.binds if deploy else BindOutcome()
         self._apply(
             *record_changes(self._draft, app, binds.volumes, binds.admin_images, self._now)
-        )
-
-    def _closed(self, version: AppVersion) -> AppVersion:
-        """Return an unfinished version with its outcome, or marked as superseded."""
-        version = versions.inferred(self._view, version)
-        if version.state is VersionState.UNFINISHED:
-            return replace(version, state=VersionState.SUPERSEDED)
-        return version
-
-    def _new_version(self) -> AppVersion:
-        restores = self._target.restores
-        source = self._target.source or (EDIT if self._target.is_edit else SHOAL_DEPLOY)
-        source = f"rollback to {restores}" if restores else source
-        version = versions.next_version(self._draft, self._target.app.name, source, self._now)
-        before = versions.current_specs(self._view, version.app)
-        waits = dict(version.depends_on) | {
-            name: {
-                dependency.service: dependency.condition.value
-                for dependency in step.depends_on
-                if dependency.required or restores
-            }
-            for name, step in self._steps.items()
-            if name not in self._target.reseeded and not self._target.keeps_order
-        }
-        return replace(
-            version,
-            state=VersionState.UNFINISHED,
-            restores=restores,
-            changes=tuple(differing_services(before, version.services)),
-            depends_on={name: others for name, others in waits.items() if others},
         )

@@ -4,9 +4,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
-from manager.apps.intents.target import Target
+from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.records.manual_edits import edits_of, undone_edits
+from manager.apps.render.target import Target
 from manager.apps.specs.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.view import View
@@ -26,12 +27,15 @@ def deploy_risks(
 ) -> tuple[RiskyChange, ...]:
     """Return the risks of the steps; `view` is the cluster before them."""
     changing = [step for step in steps if step.action is not Action.KEEP]
-    risks = list(_other_project(target)) if changing or target.is_unbuilt else []
-    risks += target.binds.risks
+    risks, released = list[RiskyChange](), frozenset[str]()
+    if deploy := target.deploy:
+        risks += _other_project(deploy) if changing or deploy.is_unbuilt else ()
+        risks += deploy.binds.risks
+        released = deploy.binds.released
     writers = _writers_outside(view, target.app.name)
     for step in changing:
         risks += _undone_edits(view, target, step)
-        old = step.before and _without_volumes(step.before, target.binds.released)
+        old = step.before and _without_volumes(step.before, released)
         mounts = data_mounts(old.spec, adopted_paths(view, old)) if old is not None else {}
         if step.action is Action.REMOVE:
             risks += _removal(step.spec, mounts, steps)
@@ -51,14 +55,14 @@ def _without_volumes(service: Service, volumes: frozenset[str]) -> Service:
     return replace(service, spec=with_mounts(service.spec, mounts))
 
 
-def _other_project(target: Target) -> Iterator[RiskyChange]:
-    new, old = target.origin, target.previous_origin
+def _other_project(deploy: Deploy) -> Iterator[RiskyChange]:
+    new, old = deploy.origin, deploy.previous_origin
     if new is not None and old is not None and not new.is_same_project(old):
         yield RiskyChange(
             kind=RiskKind.OTHER_PROJECT,
             service="",
             message=(
-                f"app {target.app.name} was last deployed from {old.description}, and this"
+                f"app {deploy.app.name} was last deployed from {old.description}, and this"
                 f" project is in {new.description}. It replaces that app's services and takes"
                 " over its volumes. If it is a different project, give it its own name with"
                 " --name"
@@ -67,7 +71,7 @@ def _other_project(target: Target) -> Iterator[RiskyChange]:
 
 
 def _undone_edits(view: View, target: Target, step: ServiceStep) -> Iterator[RiskyChange]:
-    if target.is_edit:
+    if target.amends:
         return
     action = "rollback" if target.restores else "deploy"
     advice = "" if target.restores else ". To keep it, make the same change in the project"
@@ -95,7 +99,11 @@ def _image_change(
             )
             yield service_risk(RiskKind.IMAGE_CHANGED, after, text)
     elif (
-        after.name in target.resolved_tags and old_tag == new_tag and old_digest and new_digest
+        target.deploy
+        and after.name in target.deploy.resolved_tags
+        and old_tag == new_tag
+        and old_digest
+        and new_digest
     ):
         hold = "set pull_policy: missing"
         if target.app.services[after.name].pull_policy in ("missing", "never"):

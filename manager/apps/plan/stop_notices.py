@@ -2,8 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.apps.intents.target import Target
 from manager.apps.plan.planner import Action, DeployPlan
+from manager.apps.render.target import Target
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
@@ -23,11 +23,11 @@ def stopped_in(view: View, plan: DeployPlan) -> list[str]:
 def stop_notices(view: View, target: Target, plan: DeployPlan) -> Iterator[str]:
     """Yield which stopped services start, and which stay stopped. An edit starts none."""
     app, planned = target.app.name, stopped_in(view, plan)
-    if planned and not target.is_edit:
+    if planned and not target.amends:
         action = "rollback" if target.restores else "deploy"
         yield f"this {action} starts what was stopped: {first_names(planned, _NAMED)}"
     staying = planned
-    if not target.is_edit:
+    if not target.amends:
         written = {step.spec.name for step in plan.services}
         others = (s for s in view.services_of_app(app) if s.spec.name not in written)
         staying = sorted(short_name(s.spec) for s in others if is_stopped(view, s))

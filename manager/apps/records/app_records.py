@@ -1,14 +1,15 @@
-"""Records where an app was deployed from, and manual edits to its services.
+"""Records where an app was deployed from, manual edits, and what its tasks have shown.
 
-They are only used for later warnings, so a failed write is logged and does not fail the
-request.
+A failed write is logged and does not fail the request, which may be the one that frees a full
+store.
 """
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 import structlog
 from msgspec.structs import replace
 
+from manager.apps.records.history_store import catching_up
 from manager.apps.records.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
 from manager.control.operations import Operations
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -29,6 +30,10 @@ class AppRecords:
         self._memory = operations.memory
         self._clock = clock
         self._app = app
+
+    async def catch_up(self) -> None:
+        """Store what has worked and what clients have changed, before a write hides it."""
+        await self.write(lambda: catching_up(self._memory, self._app, self._clock.now()))
 
     async def set_origin(self, origin: ProjectOrigin) -> None:
         def decide() -> Change | None:
@@ -83,9 +88,11 @@ class AppRecords:
         return Update(replace(stored, edits=edits, updated_at=now)) if edits else Delete(stored)
 
     async def _write(self, decide: Callable[[], Change | None]) -> None:
+        await self.write(lambda: (change,) if (change := decide()) else ())
+
+    async def write(self, decide: Callable[[], Sequence[Change]]) -> None:
         def group() -> tuple[Group, None]:
-            change = decide()
-            return Group((change,) if change else (), f"record of app {self._app}"), None
+            return Group(tuple(decide()), f"record of app {self._app}"), None
 
         try:
             await uninterrupted(self._operations.writer.write(group))

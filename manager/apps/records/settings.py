@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from datetime import datetime
+from typing import NamedTuple
 
 import msgspec
 from msgspec import Struct, field
@@ -10,10 +11,20 @@ from msgspec.structs import replace
 from manager.control.lookup import visible_payloads
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.model.apps.domains import AddedDomain, AppDomains
 from shoal.model.apps.settings import AppSettings, secret_name
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Create, Update
 from shoal.model.objects import Secret
+
+VARIABLE, SECRET = "variable", "secret"
+
+
+class SettingKey(NamedTuple):
+    """Names a `VARIABLE` or a `SECRET`."""
+
+    kind: str
+    name: str
 
 
 class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -35,12 +46,23 @@ class Entry(Struct, frozen=True, kw_only=True, omit_defaults=True):
     by_admin: bool = False
     by_app_user: bool = False
 
+    @property
+    def current(self) -> str | None:
+        return None if self.is_removed else self.value
+
 
 class Settings(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """An app's variables and secrets by name, including removed ones."""
 
     variables: Mapping[str, Entry] = field(default_factory=dict)
     secrets: Mapping[str, Entry] = field(default_factory=dict)
+
+    @property
+    def entries(self) -> dict[SettingKey, Entry]:
+        kinds = ((VARIABLE, self.variables), (SECRET, self.secrets))
+        return {
+            SettingKey(kind, n): entry for kind, found in kinds for n, entry in found.items()
+        }
 
     @property
     def values(self) -> dict[str, str]:
@@ -91,3 +113,8 @@ def storing(view: View, sealer: Sealer, app: str, settings: Settings, now: datet
     if (record := view.keyed(AppSettings, app)) is not None:
         return Update(replace(record, sealed_text=sealed, updated_at=now))
     return Create(AppSettings(id=identity, created_at=now, updated_at=now, sealed_text=sealed))
+
+
+def added_domains(view: View, app: str) -> tuple[AddedDomain, ...]:
+    record = view.keyed(AppDomains, app)
+    return record.domains if record is not None else ()

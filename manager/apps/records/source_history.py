@@ -8,17 +8,17 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.records.adoption import most_similar, nearest_sources
+from manager.apps.records.history import History
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.stored_compose_files import read_files
-from manager.apps.records.versions import current_specs, stored_versions
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.settings import VersionSources
-from shoal.model.apps.versions import ENGINE_API, VersionState
+from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.spec.task import ContainerSpec
 
 _MAX_BYTES = 600 << 10
 
@@ -36,11 +36,12 @@ class _Record(Struct, frozen=True):
 class SourceHistory:
     """The sources of one app's versions. Records are decrypted when they are first needed."""
 
-    def __init__(self, view: View, sealer: Sealer, app: str) -> None:
+    def __init__(self, view: View, sealer: Sealer, history: History) -> None:
         self._view = view
         self._sealer = sealer
-        self._app = app
-        self._versions = {version.number: version for version in stored_versions(view, app)}
+        self.history = history
+        self._app = app = history.app
+        self._versions = {version.number: version for version in history.versions}
         self._records = {kept.number: kept for kept in view.all_keyed(VersionSources, app)}
         self._opened: dict[int, Sources] = {}
         own = [n for n, version in self._versions.items() if version.source != ENGINE_API]
@@ -48,36 +49,27 @@ class SourceHistory:
         """The last deploy, if a manager before 0.3 made it; it only has the app's files."""
 
     def running(self) -> dict[str, ServiceSource]:
-        return {
-            name: self.of(spec) for name, spec in current_specs(self._view, self._app).items()
-        }
+        return {name: self.of(spec) for name, spec in self.history.live.items()}
 
     def newest_first(self) -> Iterator[Sources]:
         return map(self._sources, reversed(self._numbers()))
 
-    def of(self, spec: ServiceSpec, version: int = 0) -> ServiceSource:
-        """Return the source of a spec that runs now, or that the given version has.
+    def of(self, spec: ServiceSpec) -> ServiceSource:
+        """Return the source of a spec: that of the version which has it."""
+        version = most_similar(self.history, spec)
+        return self._in_version(version, spec.name) if version else ServiceSource()
 
-        A spec that `docker service update` has changed has that of the most similar version.
-        """
-        numbers = self._numbers()
-        earlier = [number for number in numbers if not version or number <= version]
-        ranked = sorted(earlier or numbers[:1], key=lambda n: self._likeness(spec, n))
-        found = (self._sources(number).get(spec.name) for number in reversed(ranked))
+    def of_version(self, version: AppVersion) -> Sources:
+        return {name: self._in_version(version, name) for name in version.services}
+
+    def _in_version(self, version: AppVersion, name: str) -> ServiceSource:
+        number = self.history.source_number(version, name)
+        numbers = nearest_sources(self._numbers(), number) if number else []
+        found = (self._sources(other).get(name) for other in numbers)
         return next(filter(None, found), ServiceSource())
 
     def _numbers(self) -> list[int]:
         return sorted({*self._records, self._unrecorded} - {0})
-
-    def _likeness(self, spec: ServiceSpec, number: int) -> tuple[int, ...]:
-        version = self._versions.get(number)
-        if version is None or (other := version.services.get(spec.name)) is None:
-            return (0, 0, 0, 1, number)
-        own, others = (
-            one.task_template.container_spec or ContainerSpec() for one in (spec, other)
-        )
-        has_worked = version.state is not VersionState.FAILED
-        return (spec == other, own == others, own.env == others.env, has_worked, number)
 
     def _sources(self, number: int) -> Sources:
         if number not in self._opened:
@@ -105,8 +97,11 @@ class SourceHistory:
             changes.append(
                 self._storing(self._unrecorded, self._sources(self._unrecorded), now)
             )
-        # Versions of the Engine API have no record, and need the last one before them.
-        gone = sorted(self._records.keys() - self._versions.keys() - {number})
+        needed = {number, *self._versions}
+        for facts in self.history.ledger.versions.values():
+            needed.update(facts.sources)
+        gone = sorted(self._records.keys() - needed)
+        # Older managers take the last one for the versions of the Engine API that follow it.
         return changes + [Delete(self._records[old]) for old in gone[:-1]]
 
     def _storing(self, number: int, sources: Sources, now: datetime) -> Change:

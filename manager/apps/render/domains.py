@@ -5,10 +5,11 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService
-from manager.apps.intents.target import Target
+from manager.apps.intents.kinds import ChangeDomains
+from manager.apps.render.target import Target
 from manager.ingress.port_conflicts import is_web_port, ports_text
 from manager.view import View
-from shoal.model.apps.domains import AddedDomain, AppDomains, label_routes, own_routes
+from shoal.model.apps.domains import AddedDomain, label_routes, own_routes
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import endpoint_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL, TLS_PORT_LABEL, DomainRoute
@@ -25,17 +26,12 @@ _HTTP, _HTTPS = 80, 443
 _OF_OWN = (DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
 
 
-def added_domains(view: View, app: str) -> tuple[AddedDomain, ...]:
-    record = view.keyed(AppDomains, app)
-    return record.domains if record is not None else ()
-
-
-def with_domains(view: View, target: Target) -> Target:
+def with_domains(view: View, domains: Sequence[AddedDomain], target: Target) -> Target:
     """Apply the added domains. A rollback also keeps those of `--domain`. Idempotent."""
-    domains = added_domains(view, target.app.name)
-    services, notices = {}, list(target.settings_notices)
+    removed = target.intent.removed if isinstance(target.intent, ChangeDomains) else frozenset()
+    services, notices = {}, list(target.notices)
     for name, service in target.app.services.items():
-        spec = _without_flag_domains(service.spec, target.removed_domains)
+        spec = _without_flag_domains(service.spec, removed)
         present = view.service_named(name)
         if target.restores and present is not None:
             spec = _with_present_flag(spec, present.spec)
@@ -48,17 +44,22 @@ def with_domains(view: View, target: Target) -> Target:
             notices += _takeover_notices(present.spec, service.spec, spec)
         services[name] = replace(service, spec=spec)
     app = replace(target.app, services=services)
-    return replace(target, app=app, settings_notices=tuple(notices))
+    untrusted = {**_untrusted(domains, target), **target.untrusted}
+    return replace(target, app=app, notices=tuple(notices), untrusted=untrusted)
 
 
-def untrusted_domains(view: View, target: Target) -> dict[str, str]:
+def without_domains(spec: ServiceSpec) -> ServiceSpec:
+    return _with_routes(spec, (), ())
+
+
+def _untrusted(domains: Sequence[AddedDomain], target: Target) -> dict[str, str]:
     """Describe, by service, a domain that no admin has added."""
     return {
         name: (
             f"the domain {domain.name}, which a deployer has added. Remove it with"
             " `shoal domain rm`, or add it again as an admin"
         )
-        for domain in added_domains(view, target.app.name)
+        for domain in domains
         for name, service in target.app.services.items()
         if not domain.by_admin and domain.service == short_name(service.spec)
     }

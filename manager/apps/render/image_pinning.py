@@ -13,8 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.compose.app_spec import AppService
-from manager.apps.intents.target import Target
+from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.render.platform_notices import platform_notices
 from manager.capabilities import nodes_without_image_sharing
 from manager.view import View, managers_in
@@ -80,32 +79,34 @@ class ImagePinner:
         self._notices: list[str] = []
         self._refusals: list[str] = []
 
-    async def pinned(self, target: Target) -> Target:
-        """Return the deploy with its images pinned; raise if any image is missing."""
+    async def pinned(self, app: AppSpec) -> AppSpec:
+        """Return the app with its images pinned; raise if any image is missing."""
         # Match by image name: other services may use an image that one service builds.
         keys = {
             key.replace(".", "-") for key in (*self._request.images, *self._request.unbuilt)
         }
-        specs = (service.spec for service in target.app.services.values())
+        specs = (service.spec for service in app.services.values())
         self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
         async with asyncio.TaskGroup() as group:
             tasks = {
                 name: group.create_task(self._pinned(service), name=f"pin image of {name}")
-                for name, service in target.app.services.items()
+                for name, service in app.services.items()
             }
         if self._refusals:
             raise InvalidArgument.listing(sorted(self._refusals))
-        app = replace(
-            target.app,
+        return replace(
+            app,
             services={name: task.result() for name, task in tasks.items()},
-            notices=(*target.app.notices, *sorted(self._notices)),
+            notices=(*app.notices, *sorted(self._notices)),
         )
-        resolved_tags = frozenset(
+
+    def resolved_tags(self, app: AppSpec) -> frozenset[str]:
+        """Return the services whose tags `pinned` has resolved."""
+        return frozenset(
             name
-            for name, service in target.app.services.items()
+            for name, service in app.services.items()
             if (image := image_of(service.spec)) not in self._built and "@" not in image
         )
-        return replace(target, app=app, resolved_tags=resolved_tags)
 
     async def _pinned(self, service: AppService) -> AppService:
         spec = service.spec
@@ -228,13 +229,11 @@ class ImagePinner:
             raise Unavailable(f"the response of node {host} cannot be read: {error}") from error
 
 
-def with_credentials(target: Target, logins: Mapping[str, RegistryAuth]) -> Target:
-    """Give each service the user's login for the registry of its image."""
-    services = target.app.services.items()
-    headers = {
-        name: _header(image_registry(service.spec), logins) for name, service in services
+def credentials_of(app: AppSpec, logins: Mapping[str, RegistryAuth]) -> dict[str, str]:
+    """Return for each service the user's login for the registry of its image."""
+    return {
+        name: _header(image_registry(one.spec), logins) for name, one in app.services.items()
     }
-    return replace(target, credentials=headers)
 
 
 def _header(registry: str, logins: Mapping[str, RegistryAuth]) -> str:

@@ -4,18 +4,27 @@ Like an edit, it converts the files twice, with the spec's values and with the c
 applies only the difference. So built images, binds and manual changes stay.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.apps.compose.app_spec import references_of
 from manager.apps.files.edits import Converted, edited_spec
 from manager.apps.files.stored_project import read_project
-from manager.apps.files.uses import UseFinder, Uses
-from manager.apps.intents.target import references_of
+from manager.apps.files.uses import Uses
 from manager.apps.records.service_source import Applied, ServiceSource
-from manager.apps.records.settings import Settings, current_secrets, present
+from manager.apps.records.settings import (
+    SECRET,
+    VARIABLE,
+    SettingKey,
+    current_secrets,
+    present,
+)
+from manager.apps.records.source_history import Sources
+from manager.apps.specs.service_specs import named
 from manager.apps.specs.spec_entries import (
     container_of,
     entry_for,
@@ -24,6 +33,7 @@ from manager.apps.specs.spec_entries import (
     with_current_payloads,
     with_entries,
 )
+from manager.apps.state.app_state import AppState
 from manager.view import View
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.names import service_key
@@ -60,40 +70,46 @@ class Refreshed(Struct, frozen=True, kw_only=True):
 class Refresher:
     """Applies one app's settings. `running` has the sources of the running services."""
 
-    def __init__(
-        self, view: View, app: str, settings: Settings, running: Mapping[str, ServiceSource]
-    ) -> None:
-        self.settings = settings
-        self.finder = UseFinder()
+    def __init__(self, view: View, state: AppState, running: Sources) -> None:
+        self.settings = state.settings
+        self.finder = state.finder
         self._view = view
-        self._app = app
+        self._app = app = state.history.app
         self._running = running
-        self._values = settings.values
         self._secrets = current_secrets(view, app)
         self._readings: list[tuple[tuple[object, ...], tuple[Converted, set[str]]]] = []
 
-    def wanted(self, source: ServiceSource, key: str, *, is_old: bool = False) -> ServiceSource:
-        """Return a source with the current settings. `is_old`: it is a rollback's."""
+    def wanted(
+        self, source: ServiceSource, spec: ServiceSpec, *, is_old: bool = False
+    ) -> ServiceSource:
+        """Return a source with the service's settings. `is_old`: it is a rollback's."""
+        settings, kept = self.settings.of_service(spec.name), self.settings.kept(spec.name)
+        key, current = short_name(spec), settings.values
         names, secrets = self.finder.in_project(source)
         values: dict[str, str | None] = {}
         for name in names | source.project.variables.stored.keys():
-            if name in self._values:
-                values[name] = self._values[name]
-            elif is_old and (source.is_stored(name) or name in self.settings.variables):
+            if name in current:
+                values[name] = current[name]
+            elif (own := kept.get(SettingKey(VARIABLE, name))) and source.is_stored(name):
+                values[name] = own.value
+            elif is_old and (source.is_stored(name) or name in settings.variables):
                 values[name] = self._project_value(name)
             elif source.is_stored(name):
                 values[name] = None
             elif name in source.applied.values:
                 values[name] = source.applied.values[name]
-        variables, stored = present(self.settings.variables), present(self.settings.secrets)
+        variables, stored = present(settings.variables), present(settings.secrets)
+        lacking = {
+            k.name for k, one in kept.items() if k.kind == SECRET and one.entry.is_removed
+        }
         applied = Applied(
             values=values,
             inherited=frozenset(
                 name
                 for name, value in values.items()
-                if value is not None and name not in self._values
+                if value is not None and name not in current
             ),
-            secrets=secrets & (source.applied.secrets | stored.keys()),
+            secrets=(secrets - lacking) & (source.applied.secrets | stored.keys()),
             named_values={n: one.value for n, one in variables.items() if key in one.services},
             named_secrets=frozenset(n for n, one in stored.items() if key in one.services),
         )
@@ -117,7 +133,7 @@ class Refresher:
         is_old: bool = False,
     ) -> Refreshed:
         """Refresh a spec, which is one of `peers`. Their networks must be named."""
-        new, uses = self.wanted(old, short_name(spec), is_old=is_old), self.finder.of(old, spec)
+        new, uses = self.wanted(old, spec, is_old=is_old), self.finder.of(old, spec)
         changed = self.changed_names(old, new, uses)
         has_new_secrets = uses.secrets.keys() & (new.applied.secrets - old.applied.secrets)
         dropped = old.applied.named_values.keys() - new.applied.named_values.keys()
@@ -126,16 +142,35 @@ class Refresher:
             try:
                 result, written = self._from_files(result, old, peers, changed)
             except InvalidArgument as error:
-                raise without_values(error, self._values) from None
+                raise without_values(
+                    error, self.settings.of_service(spec.name).values
+                ) from None
         own = environment_of(result.spec)
         entries: dict[str, str | None] = {
             name: written.get(name)
             for name in dropped
             if own.get(name) == entry_for(name, old.applied.named_values[name])
         }
-        entries |= {n: entry_for(n, value) for n, value in new.applied.named_values.items()}
+        kept = self.settings.kept(spec.name)
+        entries |= {
+            name: entry_for(name, value)
+            for name, value in new.applied.named_values.items()
+            if (VARIABLE, name) not in kept or value != old.applied.named_values.get(name)
+        }
         spec = self._with_secrets(with_entries(result.spec, entries), old, new, uses)
         return replace(result, spec=spec)
+
+    def of_running(self) -> dict[str, Refreshed]:
+        """Return the running services as they would be with these settings."""
+        running, view = self._running, self._view
+        specs = named(
+            view, (one.spec for one in filter(None, map(view.service_named, running)))
+        )
+        found = {spec.name: Refreshed(spec=spec, source=running[spec.name]) for spec in specs}
+        for spec in specs:
+            with suppress(InvalidArgument):  # files that no longer load must not block others
+                found[spec.name] = self.refresh(spec, running[spec.name], specs)
+        return found
 
     def _from_files(
         self,
@@ -214,14 +249,23 @@ class Refresher:
                 references = [one for one in references if not one.file or one.file.name != key]
                 references.append(SecretReference(secret_name=secret_name(app, key), file=file))
                 references.sort(key=lambda reference: reference.secret_name)
-        names = {secret_name(app, key) for key in self.settings.secrets}
-        current = (
-            replace(one, secret_id=self._secrets[one.secret_name].id)
-            if one.secret_id and one.secret_name in names & self._secrets.keys()
-            else one
-            for one in references
-        )
-        return with_container(spec, secrets=tuple(current))
+        names = {secret_name(app, key) for key in self.settings.stored.secrets}
+        kept = {
+            secret_name(app, key.name): one
+            for key, one in self.settings.kept(spec.name).items()
+            if key.kind == SECRET
+        }
+
+        def with_content(one: SecretReference) -> SecretReference:
+            if (earlier := kept.get(one.secret_name)) is not None:
+                if not earlier.entry.is_removed:
+                    return replace(one, secret_id=earlier.entry.value)
+                return next((other for other in earlier.mounted if other.file == one.file), one)
+            if one.secret_id and one.secret_name in names & self._secrets.keys():
+                return replace(one, secret_id=self._secrets[one.secret_name].id)
+            return one
+
+        return with_container(spec, secrets=tuple(map(with_content, references)))
 
 
 def _with_image_of(old: ServiceSpec, new: ServiceSpec) -> ServiceSpec:

@@ -1,14 +1,16 @@
 """Keeps a rollback from reviving values that an old version has written out, and lists them."""
 
 from collections.abc import Iterator
-from contextlib import suppress
 
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import current_secrets
-from manager.apps.records.source_history import Sources
 from manager.apps.render.refresh import Refreshed, Refresher
-from manager.apps.specs.service_specs import named
-from manager.apps.specs.spec_entries import container_of, environment_of, with_entries
+from manager.apps.specs.spec_entries import (
+    container_of,
+    environment_of,
+    secret_ids,
+    with_entries,
+)
 from manager.view import View
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
@@ -19,14 +21,12 @@ from shoal.model.spec.service import ServiceSpec
 class KeptSettings:
     """Collects how the current settings differ from those of the version to restore."""
 
-    def __init__(
-        self, view: View, refresher: Refresher, running: Sources, version: str
-    ) -> None:
+    def __init__(self, view: View, refresher: Refresher, version: str) -> None:
         """`version` is its name in messages."""
         self._view = view
-        self._running = _current(view, refresher, running)
+        self._running = refresher.of_running()
         self._refresher = refresher
-        self._settings = refresher.settings
+        self._settings = refresher.settings.stored
         self._version = version
         self._differences: set[tuple[str, str]] = set()
         self._unreached: list[str] = []
@@ -64,8 +64,8 @@ class KeptSettings:
         app = app_of(spec.labels)
         used = {reference.secret_name for reference in container_of(spec).secrets}
         missing = used - current_secrets(self._view, app).keys()
-        for key in self._settings.secrets:
-            if secret_name(app, key) in missing:
+        for key, entry in self._refresher.settings.of_service(spec.name).secrets.items():
+            if entry.is_removed and secret_name(app, key) in missing:
                 raise InvalidArgument(
                     f"service {short_name(spec)} of {self._version} needs the secret {key},"
                     f" which was removed: set it again with `shoal secret set {key}`"
@@ -75,7 +75,7 @@ class KeptSettings:
         self, spec: ServiceSpec, running: Refreshed | None
     ) -> dict[str, frozenset[str]]:
         """Return the environment's entries that settings decide now, with those settings."""
-        variables = self._settings.variables
+        variables = self._refresher.settings.of_service(spec.name).variables
         tied = {
             name: frozenset({name})
             for name, entry in variables.items()
@@ -90,10 +90,7 @@ class KeptSettings:
 
     def _other_secrets(self, old: ServiceSpec, new: ServiceSpec) -> Iterator[str]:
         app = app_of(old.labels)
-        before, after = (
-            {one.secret_name: one.secret_id for one in container_of(spec).secrets}
-            for spec in (old, new)
-        )
+        before, after = secret_ids(old), secret_ids(new)
         for key in self._settings.secrets:
             if before.get(secret_name(app, key)) != after.get(secret_name(app, key)):
                 yield key
@@ -113,14 +110,3 @@ class KeptSettings:
                 f" {self._version}: {', '.join(words)}"
             )
         yield from self._unreached
-
-
-def _current(view: View, refresher: Refresher, running: Sources) -> dict[str, Refreshed]:
-    """Return the running services as they would be with the current settings."""
-    services = filter(None, map(view.service_named, running))
-    specs = named(view, (service.spec for service in services))
-    found = {spec.name: Refreshed(spec=spec, source=running[spec.name]) for spec in specs}
-    for spec in specs:
-        with suppress(InvalidArgument):  # files that no longer load must not block a rollback
-            found[spec.name] = refresher.refresh(spec, running[spec.name], specs)
-    return found

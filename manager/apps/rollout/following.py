@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.planner import Action
-from manager.apps.records.versions import overruled
+from manager.apps.records.history import is_of_settings
+from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.check_events import send_check
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
@@ -34,7 +35,7 @@ from shoal.common.deploy_checks.https import await_certificates
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
-from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.canary.records import Canary, CanaryMode
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Service, Task
@@ -152,7 +153,7 @@ class Follower:
 
     async def _look(self, lines: ProgressLines, send: Send) -> RolloutResult | None:
         """Send what is new; return the result, if there is one."""
-        if (rollout := self._stored()) is None:
+        if (rollout := self._stored() or self._join_successor()) is None:
             return self._result_of_replaced()
         self._check = self._check_of(rollout)
         self._seen, is_held = rollout, self._is_held(rollout)
@@ -172,6 +173,21 @@ class Follower:
             summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
             return RolloutResult(succeeded=True, summary=summary)
         return rollout.result
+
+    def _join_successor(self) -> AppRollout | None:
+        """Follow the change of settings that has taken over this rollout and includes it."""
+        newer = self._memory.keyed(AppRollout, self._app)
+        if newer is None or newer.app_version < self.version or newer.earlier is not None:
+            return None
+        since = (v for v in stored_versions(self._memory, self._app) if v.number > self.version)
+        if not all(
+            is_of_settings(version) or version.source == ENGINE_API for version in since
+        ):
+            return None
+        if any(step.now.failure or step.now.rolls_back_for for step in self._steps().values()):
+            return None
+        self.version = newer.app_version
+        return newer
 
     def _check_of(self, rollout: AppRollout) -> RolloutCheck | None:
         check = self._memory.keyed(RolloutCheck, self._app)

@@ -5,8 +5,9 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.intents.target import Target
+from manager.apps.intents.kinds import ChangeDomains, ChangeValues
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import Logins, open_logins, seal_logins
 from manager.apps.specs.service_specs import has_open_replicas
@@ -34,7 +35,7 @@ def new_rollout(
 ) -> AppRollout:
     """Return the rollout of a plan."""
     view, app, sealer = operations.memory, plan.version.app, operations.sealer
-    services = view.services_of_app(app)
+    services, intent = view.services_of_app(app), target.intent
     served = services if proxy_service(view) else ()
     logins = Logins(
         new={step.spec.name: step.credentials for step in plan.services},
@@ -53,18 +54,18 @@ def new_rollout(
         caller=caller,
         account=account_of(view, caller),
         manager=operations.me,
-        requests=((target.request_id, plan.version.number),) if target.request_id else (),
+        requests=((intent.request_id, plan.version.number),) if intent.request_id else (),
         services={step.spec.name: _stored(step, target, plan) for step in plan.services},
         sealed=seal_logins(sealer, app, logins),
-        canary=target.canary,
-        starts=not target.is_edit,
+        canary=intent.canary,
+        starts=not target.amends,
         stopped=tuple(sorted(s.spec.name for s in services if is_stopped(view, s))),
         is_rollback=bool(target.restores),
-        is_of_settings=target.change is not None,
+        is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),
         changed=plan.version.state is VersionState.UNFINISHED
         or any(step.changes for step in plan.objects)
         or any(step.action is not Action.KEEP for step in plan.services),
-        ingress_email=None if caller.is_limited else target.ingress_email,
+        ingress_email=None if caller.is_limited else intent.ingress_email,
         known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
     )
 
@@ -78,7 +79,7 @@ def _stored(step: ServiceStep, target: Target, plan: DeployPlan) -> StoredStep:
         spec_version=step.before.spec_version if step.before else 0,
         depends_on=tuple((d.service, d.condition.value, d.required) for d in step.depends_on),
         holds=name in plan.held,
-        resets_edits=not (target.is_edit or target.restores or name in target.reseeded),
+        resets_edits=target.deploy is not None and name not in target.deploy.reseeded,
         keeps_scale=wanted is not None and has_open_replicas(wanted.spec),
     )
 

@@ -2,7 +2,8 @@
 
 from collections.abc import Iterable
 
-from manager.apps.records.versions import current_number, kept_versions
+from manager.apps.records.history import History
+from manager.apps.records.history_store import read_history
 from manager.view import View
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.formats.wording import first_names
@@ -19,10 +20,11 @@ def stopped(app: str, reason: str) -> RolloutResult:
 def result_of(view: View, rollout: AppRollout, version: AppVersion) -> RolloutResult:
     """Return the result once all services are done; `view` has the version's final state."""
     app, steps = rollout.app, rollout.services.values()
-    number = current_number(view, app)
+    history = read_history(view, app)
+    number = history.current_number
     if failed := [step.key for step in steps if step.now.failure is not None]:
         summary = f"deployment of {app} failed: {first_names(failed, _NAMED)} failed"
-        summary += _skipped(steps) + _way_back(view, rollout, number)
+        summary += _skipped(steps) + _way_back(history, rollout)
         return RolloutResult(succeeded=False, summary=summary)
     number = number or version.number
     if rollout.changed:
@@ -40,11 +42,13 @@ def _skipped(steps: Iterable[StoredStep]) -> str:
     return f"; not deployed because of that: {first_names(names, _NAMED)}" if names else ""
 
 
-def _way_back(view: View, rollout: AppRollout, current: int) -> str:
-    versions = kept_versions(view, rollout.app)
-    good = [version.number for version in versions if version.state is VersionState.DEPLOYED]
-    if current in good:
-        return f"; the app is at version {current}"
-    if good and not rollout.is_of_settings:  # a rollback would keep the new settings
-        return f"; `shoal rollback {rollout.app} {good[-1]}` undoes the whole deploy"
-    return ""
+def _way_back(history: History, rollout: AppRollout) -> str:
+    current, good = history.current, history.worked()
+    is_partly = any(history.lag(history.live))
+    partly = "; the app is partly updated" if is_partly else ""
+    if current is not None and current.state is VersionState.DEPLOYED:
+        return partly or f"; the app is at version {current.number}"
+    if good and not rollout.is_of_settings:  # a rollback would keep the values that run
+        command = f"shoal rollback {rollout.app} {good[-1].number}"
+        return f"{partly}; `{command}` undoes the whole deploy"
+    return partly

@@ -13,6 +13,7 @@ from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.names import KEY_LABEL
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase, StepState, StoredStep
@@ -34,7 +35,10 @@ def resumed_steps(
         if before is not None:
             auth = seal_registry_auth(sealer, before.id, logins.old.get(name, ""), before.spec)
             before = replace(before, registry_auth=auth)
-        if spec is None:  # it is removed, or kept as it is
+        is_kept = (
+            action is Action.KEEP and before is not None and is_same_spec(spec, before.spec)
+        )
+        if spec is None or is_kept:  # it is removed, or kept as it is
             spec = before.spec if before is not None else _stand_in(rollout.app, name, stored)
         step = ServiceStep(
             action=action,

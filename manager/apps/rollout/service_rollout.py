@@ -19,10 +19,12 @@ from manager.apps.rollout.canary.standing import CanaryGate, CanaryStage
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.rollout.sleeping_services import OldVersionWake
 from manager.apps.specs.readiness import Readiness, trouble_of, update_state
+from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import ServiceWatch, Trouble, is_lack_of_room
 from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
+from manager.orchestration.orchestrator.fallback import earlier_working_spec
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -32,6 +34,7 @@ from manager.view import View, is_stopped
 from shoal.common.clock import Clock
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
+from shoal.model.apps.scale import with_scale_of
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
 from shoal.model.errors import ClusterError, Conflict, Unavailable
@@ -150,6 +153,8 @@ class ServiceRollout:
     async def _advance(
         self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
     ) -> None:
+        if self.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD):
+            self.step = self._writer.refreshed(self.step)
         if self.phase is Phase.WAITING and await self._wake.is_pending(self.step):
             self.show("Waking", "the old version first")
             return
@@ -309,13 +314,14 @@ class ServiceRollout:
             return
         watch = self._watch = self._watch or self._new_watch(service)
         harm = self._undone_for or (self._gate.harm(self.step) if self._gate else "")
-        if self._rolls_back_for is None and service.spec != self.step.spec:
+        planned = with_scale_of(self.step.spec, service.spec)
+        if self._rolls_back_for is None and service.spec != planned:
             if update_state(service) in ROLLBACK_STATES:
                 await self._writer.restore_credentials(self.step)
                 cause = Trouble(harm) if harm else watch.trouble
                 self._rolls_back_for = cause or watch.cause(self._view, service)
                 watch = self._watch = self._new_watch(service)
-            elif not compare_specs(service.spec, self.step.spec)[0]:
+            elif not has_same_tasks(service.spec, self.step.spec):
                 self.fail(Trouble("it was changed during the deploy"))
                 return
         watch.look(self._view, service, self._clock.now(), room_is_coming=budget.frees_room)
@@ -341,7 +347,7 @@ class ServiceRollout:
                     for node, error in watch.node_faults(self._view).items()
                 )
             self.show(self._word(watch), task_detail(watch.tasks, service))
-        elif _may_roll_back(service):
+        elif _may_roll_back(self._view, service):
             await self._writer.roll_back(service)
         else:
             self.fail(watch.trouble)
@@ -369,11 +375,6 @@ class ServiceRollout:
         """Mark the service as failed, and record the reason and its current state."""
         task, message = trouble.task, trouble.message
         is_placed = task is not None and task.status.state > TaskState.PENDING
-        node = (
-            self._view.node(task.node_id)
-            if task is not None and task.node_id and is_placed
-            else None
-        )
         starts_first = update_rule(self.step.spec).order is UpdateOrder.START_FIRST
         if (
             starts_first
@@ -385,12 +386,8 @@ class ServiceRollout:
                 "; a new task needs room beside the old one, unless deploy.update_config.order"
                 " is stop-first"
             )
-        self.failure = ServiceFailure(
-            service=self.name,
-            message=message,
-            task_id=task.id if task is not None else "",
-            task_name=task.name if task is not None else "",
-            node=name_of(node) if node is not None else "",
+        self.failure = replace(
+            failure_of(self._view, self.name, Trouble(message, task)),
             rolled_back=self._rolls_back_for is not None,
             outcome=self._outcome(),
         )
@@ -426,6 +423,21 @@ class ServiceRollout:
         self.progress = progress_of(self.name, self.phase, state, detail)
 
 
+def failure_of(view: View, name: str, trouble: Trouble) -> ServiceFailure:
+    """Return a service's failure, with the task that shows it."""
+    if (task := trouble.task) is None:
+        return ServiceFailure(service=name, message=trouble.message)
+    is_placed = task.status.state > TaskState.PENDING
+    node = view.node(task.node_id) if task.node_id and is_placed else None
+    return ServiceFailure(
+        service=name,
+        message=trouble.message,
+        task_id=task.id,
+        task_name=task.name,
+        node=name_of(node) if node is not None else "",
+    )
+
+
 def progress_of(name: str, phase: Phase, state: str, detail: str) -> Progress:
     """Return a service's progress line."""
     return Progress(
@@ -438,13 +450,17 @@ def progress_of(name: str, phase: Phase, state: str, detail: str) -> Progress:
     )
 
 
-def _may_roll_back(service: Service) -> bool:
-    """Whether to roll back now, rather than at the updater's deadline."""
-    return (
-        update_state(service) is UpdateState.UPDATING
-        and update_rule(service.spec).failure_action is FailureAction.ROLLBACK
-        and service.previous_spec is not None
-    )
+def _may_roll_back(view: View, service: Service) -> bool:
+    """Whether to roll back now. A service that had no tasks has no update that would do it."""
+    if (
+        is_job(service.spec)
+        or update_rule(service.spec).failure_action is not FailureAction.ROLLBACK
+    ):
+        return False
+    if update_state(service) is UpdateState.UPDATING:
+        return service.previous_spec is not None
+    working = earlier_working_spec(view, service) if update_state(service) is None else None
+    return working is not None and not has_same_tasks(working, service.spec)
 
 
 def task_detail(tasks: Readiness, service: Service) -> str:

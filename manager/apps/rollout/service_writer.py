@@ -1,30 +1,46 @@
-"""Writes an app's services to the store, idempotently, until a later request overrules that.
+"""The one module that writes the specs of an app's services, apart from the Engine API.
 
-There is no lock, so a dead client or manager blocks nothing. A started write completes even if
-its task is cancelled, because other users' writes may share its transaction.
+Writes are idempotent, and go on until a later request overrules them. There is no lock, so a
+dead client or manager blocks nothing. A started write completes even if its task is cancelled,
+because other users' writes may share its transaction.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from datetime import datetime
 
 from msgspec.structs import replace
+from typing_extensions import override
 
-from manager.apps.plan.planner import ServiceStep, service_change
+from manager.apps.plan.planner import Action, ServiceStep, service_change
+from manager.apps.records.app_records import AppRecords
+from manager.apps.records.outcomes import first_run_failures
+from manager.apps.rollout.scaling import scaled_rollout, still_updating
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.specs.readiness import update_state
+from manager.apps.specs.service_specs import with_force_update
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from manager.control.waking import waking
+from manager.orchestration.orchestrator.fallback import fallback_spec
+from manager.replicas import is_asleep
+from manager.store.commit import fold
+from manager.store.draft import Draft
+from manager.store.tables import Tables
 from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 
 
@@ -54,13 +70,49 @@ class ServiceWriter:
             if is_stopped(self._memory, service) and service.spec.name not in self._stopped:
                 raise Conflict(f"service {short_name(service.spec)} was stopped meanwhile")
 
+    def refreshed(self, step: ServiceStep) -> ServiceStep:
+        """Return an unwritten step with the scaling and the restarts since it was planned."""
+        present = self._memory.service_named(step.spec.name)
+        if present is None or step.action is Action.REMOVE:
+            return step
+        if step.action is Action.KEEP and is_same_spec(step.spec, present.spec):
+            return replace(step, spec=present.spec)
+        restarts = max(spec.task_template.force_update for spec in (step.spec, present.spec))
+        scaled = with_scale_of(step.spec, self._wanted_scale(step, present))
+        return replace(step, spec=with_force_update(scaled, restarts))
+
+    def _wanted_scale(self, step: ServiceStep, present: Service) -> ServiceSpec:
+        del step
+        return present.spec
+
+    def _check_not_overridden(self, step: ServiceStep, present: Service) -> None:
+        """Raise if writing the step would revert what a client has changed since its plan."""
+        if not is_same_spec(present.spec, step.spec):
+            raise Conflict(f"service {short_name(step.spec)} was changed meanwhile")
+
+    async def _keep_evidence(self, step: ServiceStep) -> None:
+        """Record that the spec which the step replaces works, if it has shown that by now."""
+        view, name = self._memory, step.spec.name
+        present, ledger = view.service_named(name), view.keyed(AppLedger, self._app)
+        number = ledger.working.get(name, 0) if ledger is not None else 0
+        version = view.keyed(AppVersion, f"{self._app}/{number}")
+        working = version.services.get(name) if version is not None else None
+        if step.action is Action.UPDATE and present and not is_same_spec(working, present.spec):
+            await AppRecords(self._operations, self._clock, self._app).catch_up()
+
     async def apply(self, step: ServiceStep) -> None:
         """Write a service's spec and registry credentials."""
 
         def decide() -> Group:
             view, now = self._memory, self._clock.now()
             present = view.service_named(step.spec.name)
-            changed = service_change(view, step.spec, now, self._operations.ids)
+            changed = None
+            if present is None or step.action is not Action.KEEP:
+                if present is not None:
+                    self._check_not_overridden(step, present)
+                changed = service_change(
+                    view, self.refreshed(step).spec, now, self._operations.ids
+                )
             change = self._with_credentials(step, present, changed or present)
             changes: tuple[Change, ...] = (change,) if change else ()
             if present is not None and is_stopped(view, present):
@@ -72,6 +124,7 @@ class ServiceWriter:
                     changes = stopping(view, wanted, now)
             return Group(changes, f"deploy of {self._app}")
 
+        await self._keep_evidence(step)
         await self.commit(decide)
         if self._starts:
             self._stopped.discard(step.spec.name)
@@ -113,18 +166,22 @@ class ServiceWriter:
         await self._write(decide)
 
     async def roll_back(self, service: Service) -> None:
-        """Roll back a service, unless its spec has changed since it was read."""
+        """Restore the last spec that worked, unless the service has changed meanwhile."""
 
-        def decide() -> Change | None:
-            present = self._memory.service(service.id)
+        def decide() -> Group:
+            view, now = self._memory, self._clock.now()
+            present = view.service(service.id)
             if present is None or present.spec_version != service.spec_version:
-                return None
+                return Group(())
             request = ServiceUpdate(
                 spec=present.spec, version=present.version, rollback="previous"
             )
-            return Update(changed_service(self._memory, present, request, self._clock.now()))
+            present = replace(present, previous_spec=fallback_spec(view, present))
+            failures = first_run_failures(view, self._operations.sealer, present.spec, now)
+            changes = (Update(changed_service(view, present, request, now)), *failures)
+            return Group(changes, f"deploy of {self._app}")
 
-        await self._write(decide)
+        await self.commit(decide)
 
     async def clear_rollback(self, step: ServiceStep) -> None:
         """Clear the rollback status of a service that already has the desired spec."""
@@ -156,3 +213,50 @@ class ServiceWriter:
 
     def _guarded(self, group: Group) -> Group:
         return group
+
+
+class StartWriter(ServiceWriter):
+    """Starts a service for the action `create`, and replaces its tasks for `update`."""
+
+    @override
+    async def apply(self, step: ServiceStep) -> None:
+        def decide() -> tuple[Change, ...]:
+            view, now = self._memory, self._clock.now()
+            if (service := view.service_named(step.spec.name)) is None:
+                raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
+            self._check_not_overridden(step, service)
+            if step.action is Action.UPDATE:
+                request = ServiceUpdate(spec=self.refreshed(step).spec, version=service.version)
+                return (Update(changed_service(view, service, request, now)),)
+            if is_asleep(view, service):
+                return waking(view, service.id, "it was started", now).changes
+            return starting(view, service, now) if is_stopped(view, service) else ()
+
+        if step.action is not Action.KEEP:
+            await self._keep_evidence(step)
+            await self.commit(lambda: Group(decide(), "started"))
+            self._stopped.discard(step.spec.name)
+
+
+def scaling(
+    view: Tables, planned: Sequence[Change], specs: Iterable[ServiceSpec], now: datetime
+) -> tuple[Change, ...]:
+    """Return the `planned` changes, and those that give services the replicas of `specs`."""
+    draft, changes = Draft(view), list(planned)
+    draft.apply(planned)
+    for spec in specs:
+        if (service := draft.service_named(spec.name)) is None:
+            continue
+        scaled, own = service, list[Change]()
+        if service.spec != spec:
+            request = ServiceUpdate(spec=spec, version=service.version)
+            scaled = still_updating(
+                draft, service, changed_service(draft, service, request, now)
+            )
+            own += (
+                stopping(draft, scaled, now) if is_stopped(draft, service) else [Update(scaled)]
+            )
+        own += scaled_rollout(draft, service, scaled)
+        draft.apply(own)
+        changes += own
+    return fold(changes)

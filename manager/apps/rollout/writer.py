@@ -5,6 +5,12 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 from typing_extensions import override
 
+from manager.apps.plan.planner import ServiceStep
+from manager.apps.records.adoption import adopted_history
+from manager.apps.records.history_store import history_changes
+from manager.apps.records.observation import observed
+from manager.apps.records.outcomes import with_unanswered, with_verdict
+from manager.apps.records.value_marks import with_rollout_judged
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.service_writer import ServiceWriter
@@ -14,10 +20,13 @@ from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.errors import Conflict, Unavailable
+from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
+from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase, RolloutCheck
+from shoal.model.spec.service import ServiceSpec
 
 
 class RolloutWriter(ServiceWriter):
@@ -65,6 +74,23 @@ class RolloutWriter(ServiceWriter):
             raise Conflict(reason)
         super().check_current()
 
+    @override
+    def _wanted_scale(self, step: ServiceStep, present: Service) -> ServiceSpec:
+        specs = self.version().services if self._rollout.is_last_version else {}
+        return specs.get(step.spec.name, present.spec)
+
+    @override
+    def _check_not_overridden(self, step: ServiceStep, present: Service) -> None:
+        planned = (self.stored() or self._rollout).services[step.spec.name]
+        if present.spec_version != planned.spec_version and not any(
+            is_same_spec(version.services.get(step.spec.name), present.spec)
+            for version in stored_versions(self._memory, self._app)
+            if version.number <= self._rollout.app_version
+        ):
+            raise FailedPrecondition(
+                "it was changed during the deploy: deploy again to replace that"
+            )
+
     def _check_in_charge(self) -> None:
         if not self._is_in_charge():
             raise Unavailable("another manager carries the rollout out now")
@@ -98,18 +124,13 @@ class RolloutWriter(ServiceWriter):
         unanswered: Collection[str] = (),
         check: RolloutCheck | None = None,
     ) -> None:
-        """Store the result with the version's state. One that succeeded once stays deployed.
+        """Store the result together with what it means for the app's history.
 
         `unanswered` has the full names of the services that run, but do not respond.
         """
 
         def decide() -> Group:
-            version, changes = self.version(), list[Change]()
-            is_open = version.state not in (state, VersionState.DEPLOYED)
-            if is_open and self._rollout.is_last_version:
-                changes.append(
-                    Update(replace(version, state=state, updated_at=self._clock.now()))
-                )
+            changes = list(self._outcome(state, ended, unanswered))
             after = Draft(self._memory)
             after.apply(changes)
             if (stored := self.stored()) is not None:
@@ -119,6 +140,24 @@ class RolloutWriter(ServiceWriter):
             return Group(tuple(changes), f"deploy of {self._app}")
 
         await self.commit(decide)
+
+    def _outcome(
+        self,
+        state: VersionState,
+        ended: Callable[[View, AppRollout], AppRollout],
+        unanswered: Collection[str],
+    ) -> tuple[Change, ...]:
+        """It stores no version of the Engine API, for which a full store has no room."""
+        view, now = self._memory, self._clock.now()
+        rollout, history = (
+            ended(view, self.stored() or self._rollout),
+            adopted_history(view, self._app),
+        )
+        if self.version().state is not VersionState.DEPLOYED and rollout.is_last_version:
+            history = with_unanswered(history, self.version(), unanswered)
+        history = with_verdict(view, observed(view, history, now), rollout, state, now)
+        history = with_rollout_judged(view, self._operations.sealer, history, rollout)
+        return history_changes(view, history)
 
     def _update(self, rollout: AppRollout) -> Change:
         if not rollout.is_running:

@@ -8,6 +8,7 @@ from manager.apps.specs.readiness import readiness_of
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
+from manager.orchestration.orchestrator.slots import compare_specs
 from manager.replicas import effective_replicas
 from manager.view import View
 from shoal.model.autoscaling.manual import scaled_by_hand, with_replicas
@@ -174,3 +175,8 @@ def can_overlap(spec: ServiceSpec) -> bool:
         or (template.placement is not None and template.placement.max_replicas)
         or (reserved is not None and reserved.generic_resources)
     )
+
+
+def has_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether two specs give equal tasks, apart from restarts."""
+    return compare_specs(with_force_update(one, 0), with_force_update(other, 0))[0]

@@ -4,7 +4,7 @@ from collections.abc import Container, Mapping
 
 from msgspec.structs import replace
 
-from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.template import as_literal
 
@@ -52,3 +52,12 @@ def with_current_payloads(
             for config in container.configs
         ),
     )
+
+
+def secret_ids(spec: ServiceSpec) -> dict[str, str]:
+    """Return the IDs of the spec's secrets, by name."""
+    return {one.secret_name: one.secret_id for one in container_of(spec).secrets}
+
+
+def port_number(port: PortConfig) -> tuple[str, int]:
+    return port.protocol or "tcp", port.published_port

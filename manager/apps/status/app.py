@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.apps.records.versions import current_number, stored_versions
+from manager.apps.records.history_store import read_history
+from manager.apps.records.versions import stored_versions
 from manager.apps.specs.readiness import (
     NO_NODE,
     PAUSED,
@@ -12,6 +13,7 @@ from manager.apps.specs.readiness import (
     update_state,
 )
 from manager.apps.status.canaries import running_canary
+from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
@@ -21,6 +23,7 @@ from manager.serving import is_down
 from manager.view import View, contact_address_of, has_mesh, is_stopped, public_addresses_of
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
 from shoal.model.ids import NodeID
@@ -39,9 +42,11 @@ _UPDATE_WORDS = {
 def app_status(view: View, app: str, host: NodeID) -> AppStatus:
     """Return an app's status. Routing mesh ports are shown with the IP address of `host`."""
     services = sorted(view.services_of_app(app), key=lambda service: service.spec.name)
+    history = read_history(view, app)
     return AppStatus(
         name=app,
-        version=current_number(view, app),
+        version=history.current_number,
+        behind=services_behind(view, history),
         services=tuple(
             service_status(view, service, readiness_of(view, service), host)
             for service in services
@@ -112,7 +117,7 @@ def _has_failed_update(view: View, service: Service) -> bool:
     app = app_of(service.spec.labels)
     return service.previous_spec is None or any(
         version.state is not VersionState.DEPLOYED
-        and version.services.get(service.spec.name) == service.previous_spec
+        and is_same_spec(version.services.get(service.spec.name), service.previous_spec)
         for version in (stored_versions(view, app)[-1:] if app else ())
     )
 

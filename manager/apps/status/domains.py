@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.render.domains import added_domains
+from manager.apps.records.settings import added_domains
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.status import status_of

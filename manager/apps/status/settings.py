@@ -1,15 +1,23 @@
 """Lists an app's settings with the services that they reach. Reads files, so use a thread."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
 from manager.apps.files.uses import UseFinder
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import Entry, current_secrets, present, read_settings
+from manager.apps.records.settings import (
+    SECRET,
+    VARIABLE,
+    current_secrets,
+    present,
+    read_settings,
+)
 from manager.apps.records.source_history import SourceHistory
+from manager.apps.records.value_marks import failed_settings
 from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.apps.specs.spec_entries import container_of, entry_for, environment_of
+from manager.apps.state.app_state import judged_history
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.api.app_settings import Setting, SettingsList
@@ -42,7 +50,8 @@ class SettingsListing:
         self.settings = read_settings(view, sealer, app)
         self._app = app
         self._secrets = current_secrets(view, app)
-        history = SourceHistory(view, sealer, app)
+        history = SourceHistory(view, sealer, judged_history(view, sealer, app))
+        self._failed = failed_settings(history.history, self.settings)
         self._finder = UseFinder()
         self._services = {
             short_name(service.spec): [(spec, history.of(spec)) for spec in _live(service)]
@@ -51,9 +60,27 @@ class SettingsListing:
 
     def all(self, *, with_values: bool = False) -> SettingsList:
         return SettingsList(
-            variables=tuple(_rows(self.settings.variables, self.of_variable, with_values)),
-            secrets=tuple(_rows(self.settings.secrets, self.of_secret, with_values=False)),
+            variables=tuple(self._rows(VARIABLE, self.of_variable, with_values)),
+            secrets=tuple(self._rows(SECRET, self.of_secret, with_values=False)),
         )
+
+    def _rows(
+        self, kind: str, reach_of: Callable[[str], Reach], with_values: bool
+    ) -> Iterator[Setting]:
+        entries = self.settings.variables if kind == VARIABLE else self.settings.secrets
+        for name, entry in sorted(present(entries).items()):
+            reach = reach_of(name)
+            yield Setting(
+                name=name,
+                value=entry.value if with_values else None,
+                services=tuple(sorted({*reach.services, *entry.services})),
+                named_services=entry.services,
+                pending=tuple(reach.pending),
+                failed=bool(reach.pending) and (kind, name) in self._failed,
+                updated_at=entry.updated_at,
+                updated_by=entry.updated_by,
+                by_admin=entry.by_admin,
+            )
 
     def of_variable(self, name: str) -> Reach:
         entry, reach = present(self.settings.variables).get(name), Reach()
@@ -113,20 +140,3 @@ def _live(service: Service) -> list[ServiceSpec]:
     is_between = update_state(service) in (*IN_PROGRESS, *PAUSED)
     previous = service.previous_spec if is_between else None
     return [service.spec, previous] if previous is not None else [service.spec]
-
-
-def _rows(
-    entries: Mapping[str, Entry], reach_of: Callable[[str], Reach], with_values: bool
-) -> Iterator[Setting]:
-    for name, entry in sorted(present(entries).items()):
-        reach = reach_of(name)
-        yield Setting(
-            name=name,
-            value=entry.value if with_values else None,
-            services=tuple(sorted({*reach.services, *entry.services})),
-            named_services=entry.services,
-            pending=tuple(reach.pending),
-            updated_at=entry.updated_at,
-            updated_by=entry.updated_by,
-            by_admin=entry.by_admin,
-        )

@@ -11,15 +11,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
+from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind, chosen_services
 from manager.apps.compose.conversion import convert
-from manager.apps.intents.target import BindOutcome, chosen_services
 from manager.apps.records.versions import current_specs
 from manager.apps.volumes import bind_notices
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages
 from manager.apps.volumes.bind_layout import Layout, layout_of
 from manager.apps.volumes.bind_mounts import BindMounts, Images, seeds_of
+from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.apps.volumes.bind_volumes import bind_volumes, known_volumes, taken_names
 from manager.apps.volumes.folder_sources import (
     Document,

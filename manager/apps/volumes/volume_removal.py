@@ -8,7 +8,8 @@ from shlex import join
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.records.versions import kept_versions, stored_versions
+from manager.apps.records.history_store import read_history
+from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.orchestration.scheduler import anonymous_volumes
 from manager.view import View, adopted_volumes
@@ -43,7 +44,7 @@ class AppVolumes:
         self._app = app
         self._record = view.keyed(ExternalVolumes, app)
         services = view.services_of_app(app)
-        versions = kept_versions(view, app)
+        versions = read_history(view, app).versions
         history = [spec for version in versions for spec in version.services.values()]
         is_own: dict[str, bool] = {}
         for specs in (*(v.services.values() for v in versions), [s.spec for s in services]):

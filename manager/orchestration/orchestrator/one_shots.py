@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.view import View
 from shoal.model.apps.one_shot import as_one_shot, may_run_once
-from shoal.model.apps.versions import AppVersion, VersionState, app_of
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of
 from shoal.model.changes import Change, Decision, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import JobStatus, Service
@@ -73,6 +73,6 @@ def _creating(view: View, service: Service, now: datetime) -> AppVersion | None:
     version = max(view.all_keyed(AppVersion, app), key=lambda v: v.number, default=None)
     if version is None or version.state is not VersionState.UNFINISHED or version.restores:
         return None
-    is_created_by_it = version.updated_at <= service.created_at
+    is_created_by_it = version.source != ENGINE_API and version.updated_at <= service.created_at
     is_its_spec = version.services.get(service.spec.name) == service.spec
     return version if is_created_by_it and is_its_spec else None

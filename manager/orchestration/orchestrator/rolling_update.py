@@ -23,6 +23,7 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     is_restoring,
 )
 from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import (
@@ -402,7 +403,7 @@ class _Step:
             resumes = RESUMES if is_restoring(self._make.view, self._service) else ""
             message = f"rollback paused {why}{resumes}"
             return self._with_status(UpdateState.ROLLBACK_PAUSED, message, self._progress)
-        previous = self._service.previous_spec
+        previous = fallback_spec(self._make.view, self._service)
         if self._rule.failure_action is FailureAction.ROLLBACK and previous is not None:
             missing = _missing_reference(self._make.view, previous)
             if missing:

@@ -27,6 +27,7 @@ class Setting(FullJSON, frozen=True, kw_only=True):
         services: the services that it reaches, because they name it or are `named_services`.
         named_services: the services that a change has named.
         pending: the services that do not run with the stored value yet.
+        failed: a service failed with the stored value, so it is applied only on request.
         by_admin: an admin has set it, so it may reach privileged services.
     """
 
@@ -35,6 +36,7 @@ class Setting(FullJSON, frozen=True, kw_only=True):
     services: tuple[str, ...] = ()
     named_services: tuple[str, ...] = ()
     pending: tuple[str, ...] = ()
+    failed: bool = False
     updated_at: datetime
     updated_by: str = ""
     by_admin: bool = False

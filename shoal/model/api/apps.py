@@ -99,7 +99,7 @@ class DeployRequest(SwarmJSON, frozen=True, kw_only=True):
 
 
 class RollbackRequest(SwarmJSON, frozen=True, kw_only=True):
-    """Roll back to `version`; 0 means the last working version before the newest.
+    """Roll back to `version`; 0 means the newest earlier release that worked.
 
     `confirmed` and `request_id` are as in `DeployRequest`.
     """
@@ -171,11 +171,18 @@ class ServiceStatus(SwarmJSON, frozen=True, kw_only=True):
 
 
 class AppStatus(SwarmJSON, frozen=True, kw_only=True):
-    """The current state of an app."""
+    """The current state of an app.
+
+    Attributes:
+        version: 0 if its services have parts of several.
+        behind: the services that lack a release or a value which others have, or whose update
+            is paused half way. The app is then partly updated. Empty while a deploy runs.
+    """
 
     name: str
     version: int = 0
     services: tuple[ServiceStatus, ...] = ()
+    behind: tuple[str, ...] = ()
 
 
 class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
@@ -287,7 +294,9 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
 
     Attributes:
         source: `shoal deploy`, `edit`, `rollback to N`, or `docker` for the Engine API.
-        state: `deployed`, `unfinished`, `held`, `failed` or `superseded`.
+        state: `deployed`, `unfinished`, `held`, `failed` or `superseded`; `partial` if it
+            succeeded, but services were `behind` as in `AppStatus`.
+        release: the first kept version that differs from it only in settings and replicas.
         current: it matches the app's current services.
         changes: how it differs from what ran before, such as `web: image, env`.
         images: by service.
@@ -307,3 +316,5 @@ class HistoryEntry(SwarmJSON, frozen=True, kw_only=True):
     flag_hosts: Mapping[str, str] = field(default_factory=dict)
     person: str = ""
     commit: Commit | None = None
+    release: int = 0
+    behind: tuple[str, ...] = ()

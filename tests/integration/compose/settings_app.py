@@ -7,6 +7,7 @@ from pathlib import Path
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
+from manager.apps.records.settings import SECRET, VARIABLE
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.specs.spec_entries import container_of, environment_of
 from manager.control.secrets_and_configs import secret_bytes
@@ -81,9 +82,13 @@ class SettingsApp:
             events.append(event)
 
         rollout = SettingsRollout(
-            self.operations, self.clock, self.deployer, APP, "shoal env", request
+            self.operations,
+            self.clock,
+            self.deployer,
+            checked.intent(APP, SECRET if is_secret else VARIABLE),
+            request,
         )
-        await rollout.begin(checked.change)
+        await rollout.begin()
         await rollout.run(send)
         self.notices = "\n".join(event.notice for event in events if event.notice)
         return events[-1].verdict

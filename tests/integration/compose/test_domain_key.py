@@ -100,6 +100,6 @@ async def test_editor_accepts_both_keys(shop: AppCluster) -> None:
         source = editor.source()
         assert (source.text, source.notices) == (text, ())
         respelled = editor.edit(replace(source, text=compose(f"{other}: a.test")))
-        assert not respelled.target.app.services
+        assert not respelled.intent.app.services
         moved = editor.edit(replace(source, text=compose(f"{other}: b.test")))
-        assert moved.target.app.services[f"{APP}_web"].spec.labels[DOMAIN_LABEL] == "b.test:80"
+        assert moved.intent.app.services[f"{APP}_web"].spec.labels[DOMAIN_LABEL] == "b.test:80"

@@ -8,9 +8,11 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.commands.editor import Edit, Editor
+from manager.apps.commands.editor import Editor
+from manager.apps.intents.kinds import Edit
 from manager.apps.records.stored_compose_files import KeptFiles
 from shoal.cli.compose.project import Project
+from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.apps.compose_files import ComposeFiles, app_owner
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import InvalidArgument
@@ -91,7 +93,7 @@ class Shop:
 
     async def apply(self, old: str, new: str, *, generated: bool = False) -> None:
         edit = self.edit(old, new, generated=generated)
-        assert (await self._cluster.roll_out(edit.target, 0)).succeeded
+        assert (await self._cluster.roll_out(edit.intent, 0)).succeeded
         if edit.to_keep:
             await self._files.keep(app_owner(APP), edit.to_keep)
 
@@ -168,9 +170,10 @@ async def test_later_changes_appear_in_the_files(cluster: AppCluster) -> None:
     assert "{replicas: 3}  # for now" in source.others["compose.override.yaml"]
     assert "db:17" in source.others["db/compose.yaml"]
     assert source.notices[1].endswith("unless you edit it: web.environment.COLOUR.")
-    (*_, web) = shop.edit("A=b", "A=c").target.app.services.values()
+    (*_, web) = shop.edit("A=b", "A=c").intent.app.services.values()
     assert "COLOUR" not in repr(web)
     await cluster.rollback(1)
+    await cluster.scale(ScaleRequest(replicas={"web": 2}))
     assert replace(shop.editor().source(), base=first.base) == first
 
 
@@ -187,7 +190,7 @@ async def test_edits_requiring_project_directory_are_rejected(cluster: AppCluste
     ):
         with pytest.raises(InvalidArgument, match=said):
             shop.edit(old, new)
-    assert "but not built" in shop.edit("context: .", "context: web").target.app.notices[0]
+    assert "but not built" in shop.edit("context: .", "context: web").intent.app.notices[0]
 
 
 @simulated

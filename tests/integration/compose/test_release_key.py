@@ -99,7 +99,7 @@ async def test_changed_settings_restart_no_task_and_survive_the_editor(shop: App
         editor = Editor(shop.memory, [shop.service("web")], APP, written)
         source = editor.source()
         assert old in source.text
-        target = editor.edit(replace(source, text=source.text.replace(old, new))).target
+        target = editor.edit(replace(source, text=source.text.replace(old, new))).intent
         return canary_settings(target.app.services[f"{APP}_web"].spec.labels)
 
     assert edited(project.written, "5%", "7%").share == 7

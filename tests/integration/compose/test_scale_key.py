@@ -29,7 +29,7 @@ async def deployed(shop):
         source = editor.source()
         assert (source.text, source.notices) == (TEXT, ())
         assert (
-            await shop.roll_out(editor.edit(replace(source, text=text)).target, 0)
+            await shop.roll_out(editor.edit(replace(source, text=text)).intent, 0)
         ).succeeded
 
     return edit

@@ -6,7 +6,7 @@ from manager.apps.commands.editor import Editor
 from manager.apps.commands.editor_settings import editor_settings
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import stored_versions
-from manager.apps.render.overlay import restored_spec
+from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
 from shoal.model.apps.compose_files import app_owner
 from tests.integration.compose.settings_app import SettingsApp, with_app
@@ -48,7 +48,7 @@ async def edit(app: SettingsApp, old: str, new: str, *, generated: bool = False)
     assert old in source.text
     change = editor.edit(replace(source, text=source.text.replace(old, new)))
     assert "hush" not in repr((source, change.difference))
-    assert (await app.cluster.roll_out(change.target, 0)).succeeded
+    assert (await app.cluster.roll_out(change.intent, 0)).succeeded
     if change.to_keep:
         await KeptFiles(app.operations, app.clock).keep(app_owner(APP), change.to_keep)
 
@@ -68,13 +68,13 @@ async def test_editor_shows_files_as_written_and_edit_keeps_settings(app: Settin
 
 
 @with_app
-async def test_edit_applies_a_pending_value_and_leaves_other_services_pending(app: SettingsApp):
+async def test_edit_applies_no_pending_value(app: SettingsApp):
     await deployed(app)
     await app.set(PASSWORD="hush-third", no_deploy=True)
     assert editor_of(app).source().text == SHOP
     await edit(app, "web:1", "web:2")
-    assert app.env("web")["DSN"] == "db://hush-third"
-    assert (await app.listed())["PASSWORD"].pending == ("cache",)
+    assert app.env("web")["DSN"] == "db://hush-new$"
+    assert (await app.listed())["PASSWORD"].pending == ("cache", "web")
 
 
 @with_app

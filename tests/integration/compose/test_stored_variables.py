@@ -131,8 +131,10 @@ async def test_checkout_without_env_file_keeps_everything_without_risks(app: Set
 async def test_rollback_of_a_variable_alone_changes_nothing_and_says_why(app: SettingsApp):
     await app.deploy(SHOP, OLD)
     await app.set(PASSWORD="new-password")
-    assert not (await app.rollback()).changed
-    assert "nothing else differs: `shoal env set`" in app.notices
+    with pytest.raises(NotFound, match="a rollback keeps variables"):
+        await app.rollback()
+    assert not (await app.rollback(1)).changed
+    assert "a rollback keeps variables" in app.notices
 
 
 @with_app
@@ -418,7 +420,7 @@ async def test_records_follow_the_history_and_go_with_the_app(app: SettingsApp):
     await app.deploy(SHOP, OLD)
     for number in range(14):
         await app.set(LEVEL=str(number))
-    assert len(app.cluster.memory.all_keyed(VersionSources)) <= 12
+    assert len(app.cluster.memory.all_keyed(VersionSources)) <= 13
     assert "1 stored variable" in (await app.cluster.remover.remove()).objects
     assert not app.cluster.memory.all_keyed(VersionSources)
     assert not await app.listed()

@@ -8,7 +8,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.intents.target import Target
 from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import (
     obstacle,
@@ -19,6 +18,7 @@ from manager.apps.plan.canary.live_changes import hold_risks, risks_before_build
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.plan.node_versions import old_nodes
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.render.target import Target
 from manager.apps.specs.readiness import readiness_of
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.control.operations import Operations
@@ -55,14 +55,14 @@ async def with_canaries(
     now: datetime,
 ) -> DeployPlan:
     """Return the plan with the services that hold, and with what to tell of canaries."""
-    options = target.canary
+    options = target.intent.canary
     _check_options(options)
     plan = replace(plan, notices=(*plan.notices, *_ended_hold(view, plan, options)))
     if target.restores or not options.holds:
         return plan
     await require_canary_nodes(view, ask_agent)
     what = "a preview" if options.preview else f"a canary with {options.share}% of the visitors"
-    if target.is_unbuilt:
+    if target.deploy and target.deploy.is_unbuilt:
         detail = f"which services get {what} is known only after the build"
         risks = (*plan.risks, *risks_before_build(view, plan.services, target.app))
         return replace(plan, details=(*plan.details, detail), risks=risks)
@@ -141,7 +141,7 @@ async def automatic_notices(
     view: View, target: Target, plan: DeployPlan, ask_agent: AskAgent
 ) -> list[str]:
     """Return for a dry run which services get an automatic canary, as `gate` would decide."""
-    if target.restores or target.canary.skip or target.canary.holds:
+    if target.restores or target.intent.canary.skip or target.intent.canary.holds:
         return []
     notices = []
     of_nodes: str | None = None

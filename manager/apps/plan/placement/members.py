@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 
 import msgspec
 
-from manager.apps.intents.target import Target
 from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.render.target import Target
 from manager.orchestration.orchestrator.slots import compare_specs, creation_order, name_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.volume_claims import (
@@ -65,7 +65,7 @@ def members_of(view: View, target: Target, steps: Sequence[ServiceStep]) -> list
 def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathRule]) -> Member:
     spec, wanted = step.spec, target.app.services.get(step.spec.name)
     must_exist = wanted.required_paths if wanted is not None else frozenset[str]()
-    if wanted is None or target.restores or target.is_edit:  # specs do not have the setting
+    if wanted is None or not target.deploy:  # specs do not have the setting
         must_exist |= {rule.path for rule in rules if rule.must_exist}
     return Member(
         spec=spec,

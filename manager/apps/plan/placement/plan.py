@@ -6,7 +6,6 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.intents.target import Target
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.members import Member, members_of
 from manager.apps.plan.placement.node_choice import NodeChoice
@@ -15,6 +14,7 @@ from manager.apps.plan.placement.path_needs import PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import PathOutcome, node_names
 from manager.apps.plan.placement.room import Room
 from manager.apps.plan.planner import Action, DeployPlan
+from manager.apps.render.target import Target
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.host_paths import PathSurvey
@@ -35,7 +35,7 @@ def has_placement(view: View, target: Target) -> bool:
     A `docker stack deploy` stack keeps Swarm's behavior through edits and rollbacks.
     """
     record = view.keyed(AppPlacement, target.app.name)
-    is_project = not (target.is_edit or target.restores)
+    is_project = target.deploy is not None
     return is_project or (record is not None and not record.is_removed)
 
 

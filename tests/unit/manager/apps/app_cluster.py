@@ -18,12 +18,13 @@ from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.removal import AppRemover
-from manager.apps.intents.target import Target
-from manager.apps.records.versions import history
+from manager.apps.intents.kinds import Intent
+from manager.apps.status.history import history
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
 from shoal import __version__
+from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.apps import (
     DeployEvent,
     DeployRequest,
@@ -115,6 +116,15 @@ class AppCluster:
         request = RollbackRequest(version=version, **options)
         return await self.roll_out(await self._deployer.version(APP, request), 0)
 
+    async def scale(self, request: ScaleRequest) -> Verdict:
+        self.events = events = []
+
+        async def send(event: DeployEvent) -> None:
+            events.append(event)
+
+        await (await self._deployer.scale(APP, request)).run(send)
+        return events[-1].verdict
+
     async def plan(
         self, document: Mapping[str, Any], **options: Any
     ) -> dict[str, PlannedChange]:
@@ -143,7 +153,7 @@ class AppCluster:
             await self.manager.etcd.client().txn((), (put,))
 
     async def roll_out(
-        self, target: Target, patience: int, deployer: Deployer | None = None
+        self, target: Intent, patience: int, deployer: Deployer | None = None
     ) -> Verdict:
         self.events = events = [DeployEvent(notice=notice) for notice in target.app.notices]
 

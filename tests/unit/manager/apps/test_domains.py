@@ -10,8 +10,8 @@ from manager.apps.commands.domain_edit import domain_change
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.stored_compose_files import KeptFiles
-from manager.apps.records.versions import history
 from manager.apps.status import domains as listing
+from manager.apps.status.history import history
 from manager.monitoring.problems.domains import unserved_domains
 from manager.store.tables import tables_of
 from shoal.common.compose.without_folder import KeptReader
@@ -21,7 +21,6 @@ from shoal.model.api.domains import DomainChange
 from shoal.model.apps.compose_files import WrittenProject, app_owner
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import Commit
-from shoal.model.apps.versions import SHOAL_DOMAIN
 from shoal.model.compose.domain_key import with_flag_domain
 from shoal.model.defaults import endpoint_of
 from shoal.model.errors import ClusterError
@@ -35,9 +34,13 @@ async def change(cluster: AppCluster, *add: str, **more: Any) -> Verdict:
     edit = await domain_change(made.operations, made.clock, APP, request)
     deployer = Deployer(made.operations, made.clock, cluster.answer)
     rollout = SettingsRollout(
-        made.operations, made.clock, deployer, APP, SHOAL_DOMAIN, SettingsChange()
+        made.operations,
+        made.clock,
+        deployer,
+        replace(edit.intent, ingress_email=None),
+        SettingsChange(),
     )
-    await rollout.begin(edit.change, edit.removed)
+    await rollout.begin()
     cluster.events = []
 
     async def send(event: DeployEvent) -> None:
@@ -158,7 +161,7 @@ async def test_domain_follows_expose_and_stays_out_of_the_editor(cluster: AppClu
         editor = Editor(view, view.services_of_app(APP), APP, written)
         assert (editor.source().text, editor.source().notices) == (version, ())
         edit = editor.edit(replace(editor.source(), text=version.replace("3000", "4000")))
-        await cluster.roll_out(edit.target, 0)
+        await cluster.roll_out(edit.intent, 0)
         assert domains(cluster) == "a.test:4000"
 
 
@@ -243,7 +246,7 @@ async def test_edit_that_renames_a_service_names_its_domain(cluster: AppCluster)
     editor = Editor(cluster.memory, [cluster.service("web")], APP, written)
     edit = editor.edit(replace(editor.source(), text="services: {site: {image: one}}"))
     deployer = Deployer(cluster.manager.operations, cluster.manager.clock, cluster.answer)
-    assert [risk.kind for risk in (await deployer.dry_run(edit.target)).risks] == [
+    assert [risk.kind for risk in (await deployer.dry_run(edit.intent)).risks] == [
         "domain-lost"
     ]
 

@@ -7,7 +7,8 @@ import pytest
 
 from agent.engine.task_to_container import attachments_of
 from manager.apps.compose.conversion import convert
-from manager.apps.files.edits import converted, edit_target
+from manager.apps.files.edits import converted
+from manager.apps.intents.edit import edit_intent
 from manager.apps.specs.service_specs import with_network_names
 from manager.dispatcher.networks import NetworkAssignments, task_networks
 from shoal.model.apps.address_plan import AddressPlan
@@ -245,7 +246,7 @@ async def test_editor_changes_the_address_of_a_long_named_service(cluster: AppCl
         converted({"services": d["services"], "networks": {"lan": {}}}, {}, stored)
         for d in (shown, edited)
     )
-    assert (await cluster.roll_out(edit_target(cluster.memory, before, after), 0)).succeeded
+    assert (await cluster.roll_out(edit_intent(cluster.memory, before, after), 0)).succeeded
     tasks = cluster.memory.tasks_of_service(service.id)
     assert [t.networks[0].addresses for t in tasks if t.wanted] == [(f"{NEXT}/24",)]
 

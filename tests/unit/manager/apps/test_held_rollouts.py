@@ -8,7 +8,9 @@ from msgspec.structs import replace
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.records.versions import KEPT_VERSIONS
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.intents.kinds import ChangeValues
+from manager.apps.records.history import KEPT_VERSIONS
 from shoal.cli.apps.canary_decision import aborted
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
@@ -73,11 +75,14 @@ async def test_hold_outlasts_engine_api_changes_of_another_service(cluster: Cana
     await recorder.before_write(spec)
 
     deployer = Deployer(manager.operations, manager.clock, shop.answer)
+    intent = ChangeValues(
+        app=AppSpec(name=APP, services={}), change=lambda _: (), command="shoal env"
+    )
     settings = SettingsRollout(
-        manager.operations, manager.clock, deployer, APP, "shoal env", SettingsChange()
+        manager.operations, manager.clock, deployer, intent, SettingsChange()
     )
     with pytest.raises(Conflict, match="version 2 of shop is still being deployed"):
-        await settings.begin(lambda _: ())
+        await settings.begin()
     cluster.elect()
     assert (await cluster.decide("promote")).succeeded
     assert shop.images()["web"] == "new"

@@ -81,7 +81,7 @@ async def test_deploy_names_undone_edits_and_their_author(api: Api) -> None:
         "replicas, scaled to 3 by alice in the dashboard",
     ]
     assert "swordfish" not in str(found)
-    assert len((await client.get(f"{APP}/versions/1/preview"))["Risks"]) == 4
+    assert len((await client.get(f"{APP}/versions/1/preview"))["Risks"]) == 3  # no scale
     answer = await post(client, f"{APP}/deploy", project | {"Confirmed": found[:3]})
     assert [risk["Kind"] for risk in answer["Unconfirmed"]] == ["edit-undone"]
     assert (await post(client, f"{APP}/deploy", project))["Verdict"]["Succeeded"]

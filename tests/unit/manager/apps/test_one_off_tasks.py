@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.runs import LEASE, Runs
-from manager.apps.records.versions import current_number
+from manager.apps.records.history_store import read_history
 from manager.orchestration.orchestrator.one_off_tasks import KEPT_WITHOUT_CLIENT, decide
 from shoal.model.api.app_lifecycle import RunRequest
 from shoal.model.apps.lifecycle import OneOff
@@ -87,7 +87,10 @@ async def test_run_copies_the_service_without_anything_that_gets_requests(cluste
     assert not any("ingress" in label or "traefik" in label for label in run.spec.labels)
     assert template.resources.limits == origin.resources.limits
     assert template.resources.reservations.memory_bytes == 0
-    assert (cluster.versions(), current_number(cluster.memory, APP)) == ({1: "deployed"}, 1)
+    assert (cluster.versions(), read_history(cluster.memory, APP).current_number) == (
+        {1: "deployed"},
+        1,
+    )
     assert not (await cluster.deploy(shop)).changed
 
 

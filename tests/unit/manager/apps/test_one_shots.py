@@ -4,7 +4,8 @@ import asyncio
 from typing import Any
 
 from manager.apps.files.drift import drift_of
-from manager.apps.files.edits import converted, edit_target
+from manager.apps.files.edits import converted
+from manager.apps.intents.edit import edit_intent
 from manager.apps.specs.service_specs import with_network_names
 from manager.apps.status.app import app_status
 from shoal.model.defaults import Mode, is_job, mode_of, restart_rule
@@ -135,7 +136,7 @@ async def test_editor_keeps_the_job_until_restart_is_added(cluster: AppCluster) 
         stored = [with_network_names(spec, names)]
         old, new = (converted(project(seed=seed), {}, stored) for seed in (before, edited))
         assert not [place for place in drift_of(cluster.memory, old) if "image" not in place]
-        assert (await cluster.roll_out(edit_target(cluster.memory, old, new), 0)).succeeded
+        assert (await cluster.roll_out(edit_intent(cluster.memory, old, new), 0)).succeeded
 
     changed = {"image": "once", "command": ["again"]}
     await edit({"image": "once"}, changed)

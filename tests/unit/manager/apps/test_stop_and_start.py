@@ -8,7 +8,6 @@ import pytest
 from manager.apps.commands.deployer import UnconfirmedRisks
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
-from manager.apps.intents.scale import scale_target
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.records.versions import stored_versions
 from manager.apps.status.app import app_status
@@ -64,7 +63,7 @@ def restart(cluster, *names):
 
 def scale(cluster, confirmed=None, **replicas):
     request = ScaleRequest(replicas=replicas, confirmed=confirmed)
-    return cluster.roll_out(scale_target(cluster.memory, APP, request), 0)
+    return cluster.scale(request)
 
 
 def states(cluster):
@@ -232,7 +231,7 @@ async def test_scale_keeps_tasks_and_the_order_and_survives_a_deploy(cluster):
     first = cluster.running("web")
     assert (await scale(cluster, web=3)).succeeded
     assert first < cluster.running("web")
-    assert stored_versions(cluster.memory, APP)[-1].source == "shoal scale"
+    assert cluster.versions() == {1: "deployed"}
     assert stored_versions(cluster.memory, APP)[-1].depends_on == {
         "shop_web": {"shop_db": "service_healthy"}
     }

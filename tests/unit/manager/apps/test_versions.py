@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from manager.apps.records.versions import history
 from manager.apps.status.app import app_status
+from manager.apps.status.history import history
 from manager.control.services import ServiceUpdate
 from manager.images.hosts import ImageHosts
 from manager.store.codec import encode
@@ -57,7 +57,7 @@ async def test_failed_deploys_do_not_evict_last_good_version(shop: AppCluster) -
     await shop.deploy(project(web="web", mail="mail"))
     for number in range(11):
         await shop.deploy(project(web=f"crash:{number}", mail="mail:2"))
-    assert list(shop.versions()) == [1, *range(4, 13)]
+    assert list(shop.versions()) == [1, *range(3, 13)]
     assert (await shop.rollback()).succeeded
     assert shop.images() == {"web": "web", "mail": "mail"}
     assert history(shop.memory, APP)[-1].changes == ("mail: image",)

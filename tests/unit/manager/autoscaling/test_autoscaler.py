@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from manager.api.wire.services import service_json
-from manager.apps.intents.scale import scale_target
 from manager.apps.status.scaling import scaling_status
 from manager.autoscaling.autoscaler import Autoscaler
 from manager.control.autoscaled_services import shown_replicas
@@ -99,8 +98,7 @@ def replicas(cluster):
 
 
 async def scale(cluster, **fields):
-    target = scale_target(cluster.memory, APP, ScaleRequest(**fields))
-    assert (await cluster.roll_out(target, 0)).succeeded
+    assert (await cluster.scale(ScaleRequest(**fields))).succeeded
     await asyncio.sleep(3)
 
 

@@ -106,7 +106,7 @@ def client(api: tuple[Manager, Client]) -> Client:
 
 def edited(stored: ServiceSpec, text: str) -> ServiceSpec:
     editor = Editor(tables_of([]), [make_service(spec=stored)], "", None)
-    return editor.edit(Source(text=text)).target.app.services[stored.name].spec
+    return editor.edit(Source(text=text)).intent.app.services[stored.name].spec
 
 
 async def create(client: Client, name: str = "web", **more: Any) -> None:
@@ -288,7 +288,7 @@ async def test_stack_preview_shows_added_and_removed_services_and_rollback(
     await create(client, "shop_cache", Labels=IN_SHOP)
     assert "db:" in (await client.get(f"{SHOP}/source?version=1"))["Text"]
     back = await client.get(f"{SHOP}/versions/1/preview")
-    assert {"-  cache:", "+  db:", "-      replicas: 2"} <= set(back["Difference"])
+    assert {"-  cache:", "+  db:", "       replicas: 2"} <= set(back["Difference"])
     assert back["Requests"][0]["Body"] == {"Version": 1}
 
 

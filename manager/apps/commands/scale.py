@@ -1,0 +1,107 @@
+"""Follows services that were just scaled. It writes nothing, so a deploy goes on beside it."""
+
+import asyncio
+from datetime import timedelta
+
+from msgspec.structs import replace
+
+from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
+from manager.apps.rollout.service_rollout import failure_of, progress_of, task_detail
+from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.apps.specs.service_watch import ServiceWatch, Trouble
+from manager.apps.status.app import app_status
+from manager.control.list_filters import count_tasks
+from manager.control.operations import Operations
+from manager.view import is_stopped
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.clock import Clock
+from shoal.model.api.apps import DeployEvent, Progress, ServiceFailure, Verdict
+from shoal.model.apps.versions import short_name
+from shoal.model.autoscaling.settings import active_scale_settings
+from shoal.model.defaults import replicas_of, update_rule
+from shoal.model.formats.wording import first_names
+from shoal.model.objects import Service, Task
+from shoal.model.rollouts import Phase
+from shoal.model.states import FailureAction, UpdateState
+
+
+class ScaleWatch:
+    """Waits until the services of a written `Scale` have their tasks."""
+
+    def __init__(
+        self, operations: Operations, clock: Clock, plan: DeployPlan, timeout: timedelta
+    ) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._plan = plan
+        self._timeout = timeout
+        self._watches: dict[tuple[str, int], ServiceWatch] = {}
+        self._ended: dict[str, Progress] = {}
+        self._failures: list[ServiceFailure] = []
+
+    async def run(self, send: Send) -> None:
+        """Send the plan's notices, progress events, and the verdict."""
+        for notice in (*self._plan.notices, *(risk.warning for risk in self._plan.risks)):
+            await send(DeployEvent(notice=notice))
+        lines, steps = ProgressLines(send), self._plan.services
+        with self._memory.woken_by(Service, Task) as changed:
+            while True:
+                changed.clear()
+                shown = [self._ended.get(short_name(s.spec)) or self._look(s) for s in steps]
+                self._ended = {line.name: line for line in shown if line.done}
+                await lines.show(shown)
+                if len(self._ended) == len(steps):
+                    break
+                await asyncio.sleep(REST_SECONDS)
+                await wait_for_event(changed, POLL_SECONDS)
+        await send(DeployEvent(verdict=self._verdict()))
+
+    def _look(self, step: ServiceStep) -> Progress:
+        view, now, name = self._memory, self._clock.now(), short_name(step.spec)
+        if (service := view.service_named(step.spec.name)) is None:
+            return self._failed(name, Trouble("it was removed meanwhile"), "")
+        if (key := (name, service.spec_version)) not in self._watches:
+            self._watches[key] = ServiceWatch(view, service, now, self._timeout)
+        watch, counts, state = (
+            self._watches[key],
+            count_tasks(view, service),
+            update_state(service),
+        )
+        watch.look(view, service, now)
+        # Which spec the tasks have is the update's concern.
+        is_enough = state in (*IN_PROGRESS, *PAUSED) and counts.running >= counts.desired
+        if watch.is_settled or is_enough:
+            word = "Running" if step.action is Action.KEEP else "Scaled"
+            word = "Stopped" if is_stopped(view, service) else word
+            desired = watch.tasks.desired
+            return progress_of(name, Phase.SUCCEEDED, word, f"{desired}/{desired}")
+        rolls_back = update_rule(service.spec).failure_action is FailureAction.ROLLBACK
+        if watch.trouble is not None and not (state is UpdateState.UPDATING and rolls_back):
+            stands = f"{counts.running} of {counts.desired} tasks running"
+            outcome = f"{name} keeps its new replicas: {stands}"
+            return self._failed(name, watch.trouble, outcome)
+        return progress_of(name, Phase.WATCHING, "Scaling", task_detail(watch.tasks, service))
+
+    def _failed(self, name: str, trouble: Trouble, outcome: str) -> Progress:
+        self._failures.append(replace(failure_of(self._memory, name, trouble), outcome=outcome))
+        return progress_of(name, Phase.FAILED, "Error", trouble.message)
+
+    def _verdict(self) -> Verdict:
+        app, steps = self._plan.version.app, self._plan.services
+        changed = any(step.action is not Action.KEEP for step in steps)
+        counts = ", ".join(
+            f"{short_name(spec)}={'auto' if active_scale_settings(spec) else replicas_of(spec)}"
+            for spec in (step.spec for step in steps)
+        )
+        summary = f"Scaled {app}: {counts}" if changed else f"No changes: {app} has {counts}"
+        if failed := [failure.service for failure in self._failures]:
+            summary = f"the scaling of {app} has failed: {first_names(failed, 5)} failed"
+        return Verdict(
+            succeeded=not failed,
+            changed=changed,
+            summary=summary,
+            status=app_status(self._memory, app, self._operations.me),
+            failures=tuple(self._failures),
+        )

@@ -1,0 +1,90 @@
+"""Turns a converted project into a `Deploy`. Pure."""
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import (
+    AppSpec,
+    chosen_services,
+    with_services,
+)
+from manager.apps.intents.kinds import Deploy
+from manager.apps.records.versions import current_specs
+from manager.apps.volumes.shared_seeds import reseeded_services
+from manager.view import View
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.apps.names import service_key
+from shoal.model.apps.records import ProjectOrigin
+from shoal.model.apps.versions import short_name
+from shoal.model.volumes.local_volumes import volume_warnings
+
+
+def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
+    """Return the part of a project that the request selects."""
+    chosen = chosen_services(app, request)
+    names = {key: service.spec.name for key, service in app.services.items()}
+    services = {
+        names[key]: replace(
+            service,
+            depends_on=tuple(
+                replace(dependency, service=names[dependency.service])
+                for dependency in service.depends_on
+                if dependency.service in chosen
+            ),
+        )
+        for key, service in app.services.items()
+        if key in chosen
+    }
+    inactive = set(map(service_key, request.inactive_services))
+    orphans = tuple(
+        name
+        for name, spec in sorted(current_specs(view, app.name).items())
+        if name not in names.values() and short_name(spec) not in inactive
+    )
+    notices = app.notices + tuple(
+        f"service {short_name(service.spec)}: {warning}"
+        for service in services.values()
+        for warning in volume_warnings(service.spec)
+    )
+    if orphans and not request.remove_orphans:
+        notice = (
+            f"the app has services that are not in the project: {', '.join(orphans)}; they"
+            " keep running, and --remove-orphans removes them"
+        )
+        notices += (notice,)
+    forced = (request.services or names) if request.force_recreate else ()
+    return Deploy(
+        app=replace(with_services(app, services), notices=notices),
+        unchosen=tuple(other.spec for key, other in app.services.items() if key not in chosen),
+        removed=orphans if request.remove_orphans else (),
+        orphans=() if request.remove_orphans else orphans,
+        forced=tuple(names[key] for key in forced),
+        is_unbuilt=bool(request.unbuilt),
+        origin=request.origin or origin_of(request.written),
+        commit=request.commit,
+        confirmed=request.confirmed,
+        canary=request.canary,
+        request_id=request.request_id,
+        ingress_email=request.email,
+    )
+
+
+def origin_of(written: WrittenProject | None) -> ProjectOrigin | None:
+    """Derive the project's origin from its Compose files, for Shoal 0.2 data."""
+    return ProjectOrigin(directory=written.directory) if written is not None else None
+
+
+def with_reseeded_services(view: View, intent: Deploy) -> Deploy:
+    """Extend the deploy to services that share a bind mount's volume with it."""
+    app = intent.app
+    others = {
+        service.spec.name: service
+        for service in reseeded_services(view, app.name, app.services)
+        if service.spec.name not in intent.removed
+    }
+    notices = (
+        f"service {short_name(service.spec)} restarts too: its volume gets new files"
+        for service in others.values()
+    )
+    app = replace(app, services={**app.services, **others}, notices=(*app.notices, *notices))
+    return replace(intent, app=app, reseeded=frozenset(others))

@@ -1,0 +1,109 @@
+"""What a command asks for. Each kind changes one part of the `AppState`. Pure."""
+
+from collections.abc import Callable, Mapping, Sequence
+
+from msgspec import Struct, field
+
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.records.service_source import ServiceSource
+from manager.apps.records.settings import SettingKey
+from manager.apps.volumes.bind_outcome import BindOutcome
+from manager.view import View
+from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.records import Commit, ProjectOrigin
+from shoal.model.changes import Change
+from shoal.model.spec.service import ServiceSpec
+
+StoreChange = Callable[[View], Sequence[Change]]
+"""Returns the writes of a change of settings, or raises. It runs again after a conflict."""
+
+
+class _Request(Struct, frozen=True, kw_only=True):
+    """What all intents have.
+
+    Attributes:
+        app: the services that the command brings, by full name, and the objects they use.
+        credentials: by service, the header `X-Registry-Auth` for its image.
+        confirmed: the warnings of risky changes that the user has accepted.
+        request_id: the same for each repetition of one request; empty if there is none.
+        ingress_email: if not None, the rollout turns the ingress on for a first domain.
+    """
+
+    app: AppSpec
+    credentials: Mapping[str, str] = field(default_factory=dict)
+    confirmed: tuple[str, ...] | None = None
+    canary: CanaryOptions = CanaryOptions()
+    request_id: str = ""
+    ingress_email: str | None = None
+
+
+class Deploy(_Request, frozen=True, kw_only=True):
+    """A new release from a project. Pending values and the files' replicas come with it.
+
+    Attributes:
+        sources: by service, the files and values that its spec was just made from.
+        unchosen: the project's other services, whose fixed addresses are reserved too.
+        orphans: services of the app that the project lacks, and that keep running.
+        forced: services whose tasks are replaced even if unchanged.
+        reseeded: unselected services that only get the new seed of a shared volume.
+        is_unbuilt: some images are not built yet, so more may change than the plan shows.
+        resolved_tags: services whose image tag was just resolved to a digest.
+        previous_origin: the project that the app was last deployed from.
+    """
+
+    sources: Mapping[str, ServiceSource] = field(default_factory=dict)
+    removed: tuple[str, ...] = ()
+    unchosen: tuple[ServiceSpec, ...] = ()
+    orphans: tuple[str, ...] = ()
+    forced: tuple[str, ...] = ()
+    reseeded: frozenset[str] = frozenset()
+    is_unbuilt: bool = False
+    resolved_tags: frozenset[str] = frozenset()
+    origin: ProjectOrigin | None = None
+    previous_origin: ProjectOrigin | None = None
+    commit: Commit | None = None
+    binds: BindOutcome = BindOutcome()
+
+
+class Edit(_Request, frozen=True, kw_only=True):
+    """A new release from the stored specs, so no defaults are applied."""
+
+    sources: Mapping[str, ServiceSource] = field(default_factory=dict)
+    removed: tuple[str, ...] = ()
+
+
+class Rollback(_Request, frozen=True, kw_only=True):
+    """The release of an earlier version. `is_default`: the user gave no number."""
+
+    version: int
+    is_default: bool = False
+
+
+class ChangeValues(_Request, frozen=True, kw_only=True):
+    """Other variables or secrets. Pending values come with them.
+
+    Attributes:
+        command: its name in the history.
+        retried: the settings that travel even if they have failed; None for all.
+    """
+
+    change: StoreChange
+    command: str
+    retried: frozenset[SettingKey] | None = None
+
+
+class ChangeDomains(_Request, frozen=True, kw_only=True):
+    """Other domains. `removed` may name some that only the services' labels hold."""
+
+    change: StoreChange
+    removed: frozenset[str] = frozenset()
+
+
+class Scale(_Request, frozen=True, kw_only=True):
+    """Other replicas, by service; None resumes autoscaling."""
+
+    replicas: Mapping[str, int | None]
+
+
+ChangeSettings = ChangeValues | ChangeDomains
+Intent = Deploy | Edit | Rollback | ChangeValues | ChangeDomains | Scale

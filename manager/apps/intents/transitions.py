@@ -1,0 +1,162 @@
+"""Decides what each intent does to the `AppState`: the rules that users rely on."""
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from typing import assert_never
+
+from msgspec.structs import replace
+
+from manager.apps.intents.kinds import (
+    ChangeDomains,
+    ChangeSettings,
+    ChangeValues,
+    Deploy,
+    Edit,
+    Intent,
+    Rollback,
+    Scale,
+)
+from manager.apps.records.history import History, Specs
+from manager.apps.records.rollback_choice import rollback_version
+from manager.apps.records.service_source import ServiceSource
+from manager.apps.records.settings import read_settings
+from manager.apps.records.source_history import SourceHistory
+from manager.apps.records.value_marks import with_settings_changed
+from manager.apps.records.versions import running_rollout
+from manager.apps.state.app_state import AppState, ServiceRelease
+from manager.apps.state.settings import Running
+from manager.store.draft import Draft
+from manager.store.encryption import Sealer
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.model.apps.scale import are_same_specs
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.autoscaling.manual import scaled_by_hand, with_autoscaling_resumed
+from shoal.model.changes import Change
+from shoal.model.errors import Conflict
+from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.spec.service import ServiceSpec
+
+_OLD_DEPLOY_PATIENCE = timedelta(minutes=10)
+"""After this time, an older manager's unfinished deploy is taken to have lost its client."""
+
+
+def next_state(state: AppState, intent: Intent) -> AppState:
+    """Return the state that the intent asks for. `state` has its stored settings already."""
+    settings = state.settings
+    match intent:
+        case Deploy():
+            new: dict[str, Running] = {name: {} for name in intent.app.services}
+            settings = replace(settings, running={**new, **settings.running})
+            return replace(_released(state, intent), settings=settings.with_pending(new))
+        case Edit():
+            return replace(_released(state, intent), settings=settings.without_failed())
+        case Rollback():
+            sources = state.sources.of_version(rollback_version(state.history, intent.version))
+            release = {
+                n: ServiceRelease(one, sources[n]) for n, one in intent.app.services.items()
+            }
+            settings = replace(settings, running=settings.accepted)
+            return replace(state, release=release, settings=settings, stopped=frozenset())
+        case ChangeValues():
+            return replace(state, settings=settings.with_pending(state.release))
+        case ChangeDomains():
+            return replace(state, settings=settings.without_failed())
+        case Scale():
+            return replace(state, scale={**state.scale, **_scaled(state, intent)})
+        case _:
+            assert_never(intent)
+
+
+def _released(state: AppState, intent: Deploy | Edit) -> AppState:
+    """Replace the release of the intent's services. Their specs bring their own replicas."""
+    services = intent.app.services
+    sources = {name: one.source for name, one in state.release.items()} | dict(intent.sources)
+    specs = {name: one.service for name, one in state.release.items()} | dict(services)
+    return replace(
+        state,
+        release={
+            name: ServiceRelease(service, sources.get(name, ServiceSource()))
+            for name, service in specs.items()
+            if name not in intent.removed
+        },
+        scale={name: spec for name, spec in state.scale.items() if name not in services},
+        stopped=state.stopped.difference(services if isinstance(intent, Deploy) else ()),
+    )
+
+
+def _scaled(state: AppState, intent: Scale) -> dict[str, ServiceSpec]:
+    if gone := intent.replicas.keys() - state.scale.keys():
+        raise Conflict(f"service {min(gone)} was removed meanwhile")
+    return {
+        name: with_autoscaling_resumed(state.scale[name])
+        if count is None
+        else scaled_by_hand(state.scale[name], count)
+        for name, count in intent.replicas.items()
+    }
+
+
+def storing_settings(
+    view: Tables, sealer: Sealer, intent: ChangeSettings, history: History
+) -> tuple[Sequence[Change], Tables, History]:
+    """Return the writes of a change of settings, and the cluster and the history after them."""
+    changes, draft = tuple(intent.change(view)), Draft(view)
+    draft.apply(changes)
+    if isinstance(intent, ChangeValues):
+        before, after = (read_settings(one, sealer, history.app) for one in (view, draft))
+        retried = after.entries if intent.retried is None else intent.retried
+        sources = SourceHistory(view, sealer, history)
+        history = with_settings_changed(sources, before, after, retried)
+    return changes, draft, history
+
+
+def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
+    """Return the specs that a change of settings starts from, and whose rollout it takes over.
+
+    It includes an earlier change of settings. A deploy with services left to write refuses it.
+    """
+    rollout, live = running_rollout(view, history.app), history.live
+    own = [version for version in history.versions if version.source != ENGINE_API]
+    if not own or own[-1].state is not VersionState.UNFINISHED:
+        return live
+    last = own[-1]
+    if rollout is None or rollout.app_version != last.number:
+        _check_no_old_deploy(view, history, last, now)
+        return live
+    unwritten = {
+        name
+        for name, step in rollout.services.items()
+        if step.action != "keep" and step.now.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD)
+        if (service := view.service_named(name)) is None
+        or service.spec_version == step.spec_version
+    }
+    if rollout.is_of_settings:
+        return {name: last.services[name] if name in unwritten else live[name] for name in live}
+    if unwritten or not are_same_specs(last.services, live):
+        advice = "try again when that has ended, or add --no-deploy and deploy again"
+        if rollout.is_held:
+            advice = f"run `shoal promote {last.app}` or `shoal abort {last.app}` first"
+        raise _being_deployed(last, advice)
+    return live
+
+
+def _check_no_old_deploy(view: View, history: History, last: AppVersion, now: datetime) -> None:
+    """A manager before 0.3 deploys without a stored rollout."""
+    rollout = view.keyed(AppRollout, history.app)
+    if (
+        (rollout is None or rollout.app_version != last.number)
+        and last.number == history.last_number
+        and not are_same_specs(last.services, history.live)
+        and now < last.updated_at + _OLD_DEPLOY_PATIENCE
+    ):
+        raise _being_deployed(
+            last,
+            "try again when that has ended. If it was interrupted, add --no-deploy and"
+            " deploy again",
+        )
+
+
+def _being_deployed(version: AppVersion, advice: str) -> Conflict:
+    return Conflict(
+        f"version {version.number} of {version.app} is still being deployed: {advice}"
+    )

@@ -1,0 +1,159 @@
+"""The path of every command: state, next state, specs, plan. It writes nothing.
+
+The work runs in threads, on a copy of the cluster: a large app takes seconds, and a leader that
+is blocked for so long loses its lease.
+"""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from manager.agents.node_queries import AskAgent
+from manager.apps.intents.kinds import (
+    ChangeDomains,
+    ChangeValues,
+    Deploy,
+    Edit,
+    Intent,
+    Rollback,
+    Scale,
+)
+from manager.apps.intents.transitions import next_state, specs_to_configure, storing_settings
+from manager.apps.plan.canary.planning import with_canaries
+from manager.apps.plan.ingress_ports import check_ingress_ports
+from manager.apps.plan.node_versions import check_node_versions
+from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
+from manager.apps.plan.planner import DeployPlan, Planner
+from manager.apps.plan.privileges import check_borders, check_privileges, sources_of_deployer
+from manager.apps.plan.risks import deploy_risks
+from manager.apps.plan.stop_notices import stop_notices
+from manager.apps.records.versions import missing_app
+from manager.apps.render.app import render
+from manager.apps.render.image_pinning import ImagePinner
+from manager.apps.render.target import Target
+from manager.apps.state.app_state import AppState, judged_history, read_state
+from manager.apps.volumes.host_path_query import survey_paths
+from manager.control.credentials import registry_auth_of
+from manager.control.operations import Operations
+from manager.control.plan_context import PlanContext, planning
+from manager.replication.notices import app_notices
+from manager.store.tables import Tables, tables_of
+from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.api.apps import DeployRequest
+from shoal.model.changes import Change
+from shoal.model.defaults import image_registry
+from shoal.model.formats.registry_auth import decode_auth
+
+
+class Planned(NamedTuple):
+    """A plan, with the copy of the cluster that it was made for."""
+
+    view: Tables
+    target: Target
+    plan: DeployPlan
+
+
+class _Rendered(NamedTuple):
+    """`view` is the cluster after `changes`, which store the intent's settings."""
+
+    view: Tables
+    changes: Sequence[Change]
+    state: AppState
+    target: Target
+
+
+class Pipeline:
+    """Plans intents as the current caller."""
+
+    def __init__(self, operations: Operations, clock: Clock, ask_agent: AskAgent) -> None:
+        self._operations = operations
+        self._memory = operations.memory
+        self._clock = clock
+        self._ask_agent = ask_agent
+
+    async def plan(self, intent: Intent, *, is_dry_run: bool = False) -> Planned:
+        """Return the plan, or raise why the cluster or the caller's role refuses it."""
+        operations, ask, now = self._operations, self._ask_agent, self._clock.now()
+        before = await asyncio.to_thread(tables_of, self._memory.objects())
+        if caller_is_limited() and isinstance(intent, Deploy | Edit):
+            sources = await sources_of_deployer(before, operations, intent.sources)
+            intent = replace(intent, sources=sources)
+        rendered = await asyncio.to_thread(self._render, before, intent, now)
+        view, target = rendered.view, await self._pinned(rendered.view, rendered.target)
+        plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
+        with planning(PlanContext(is_dry_run, intent.credentials)):
+            await operations.writer.admit(plan.all_changes)
+            await check_privileges(before, operations, target, plan)
+            await check_borders(operations, target, plan)
+        await check_node_versions(self._memory, plan, ask)
+        plan = await self._placed(view, target, plan)
+        if not isinstance(intent, Scale):
+            plan = await with_canaries(view, target, plan, operations, ask, now)
+        return Planned(before, target, plan)
+
+    def _render(self, view: Tables, intent: Intent, now: datetime) -> _Rendered:
+        sealer = self._operations.sealer
+        history = judged_history(view, sealer, intent.app.name, now)
+        if not (history.live or isinstance(intent, Deploy | Rollback)):
+            raise missing_app(view, history.app)
+        changes: Sequence[Change] = ()
+        specs = history.live
+        if isinstance(intent, ChangeValues | ChangeDomains):
+            specs = specs_to_configure(view, history, now)
+            changes, view, history = storing_settings(view, sealer, intent, history)
+        state = read_state(view, sealer, history, specs)
+        wanted = next_state(state, intent)
+        return _Rendered(view, changes, wanted, render(view, state, wanted, intent))
+
+    def _plan(self, rendered: _Rendered, now: datetime) -> DeployPlan:
+        (view, changes, state, target), operations = rendered, self._operations
+        notices = check_ingress_ports(view, target, is_admin=not caller_is_limited())
+        plan = Planner(view, state, target, operations.sealer, now, operations.ids).plan()
+        stops = stop_notices(view, target, plan)
+        copies = app_notices(view, [step.spec_change for step in plan.services])
+        return replace(
+            plan,
+            version_changes=(*changes, *plan.version_changes),
+            all_changes=(*changes, *plan.all_changes),
+            notices=(*plan.notices, *notices, *stops, *copies),
+            risks=deploy_risks(view, target, plan.services),
+        )
+
+    async def _pinned(self, view: Tables, target: Target) -> Target:
+        """Pin the images that variables have changed."""
+        if not target.new_images:
+            return target
+        app, sealer, given = target.app, self._operations.sealer, target.intent.credentials
+        new = {name: app.services[name] for name in target.new_images}
+        running = filter(None, map(view.service_named, new))
+        headers = [(service.spec, registry_auth_of(sealer, service)) for service in running]
+        headers += [(one.spec, given.get(name, "")) for name, one in new.items()]
+        logins = {
+            image_registry(spec): login
+            for spec, text in headers
+            if (login := decode_auth(text))
+        }
+        request = DeployRequest(document={}, credentials=logins)
+        pinner = ImagePinner(view, self._operations.me, self._ask_agent, request)
+        found = await pinner.pinned(replace(app, services=new, notices=()))
+        return replace(
+            target,
+            app=replace(app, services={**app.services, **found.services}),
+            notices=(*target.notices, *found.notices),
+        )
+
+    async def _placed(self, copy: Tables, target: Target, plan: DeployPlan) -> DeployPlan:
+        """Add host path placement to the plan.
+
+        A deployer cannot change services with host paths, and gets no information about them.
+        """
+        if not has_placement(copy, target):
+            return plan
+        paths = () if caller_is_limited() else paths_to_survey(copy, target, plan)
+        survey = await survey_paths(copy, self._ask_agent, paths)
+        me, now = self._operations.me, self._clock.now()
+        return await asyncio.to_thread(with_placement, copy, target, plan, survey, me, now)

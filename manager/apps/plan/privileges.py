@@ -1,0 +1,81 @@
+"""Keeps what deployers have prepared away from privileged services and from other apps."""
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import references_of
+from manager.apps.plan.planner import Action, DeployPlan
+from manager.apps.records.source_history import Sources
+from manager.apps.render.target import Target
+from manager.control.operations import Operations
+from manager.sidecars import linked_specs
+from manager.store.draft import Draft
+from manager.store.tables import Tables
+from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
+from shoal.model.api.route import DEPLOYER
+from shoal.model.apps.versions import short_name
+from shoal.model.audit import role_text
+from shoal.model.changes import Change
+from shoal.model.errors import PermissionDenied
+from shoal.model.objects import Config, Network, Secret, Service
+
+
+async def check_privileges(
+    view: Tables, operations: Operations, target: Target, plan: DeployPlan
+) -> None:
+    """Refuse to give a privileged service what a deployer has set, whoever deploys it."""
+    if not target.untrusted:
+        return
+    after = Draft(view)
+    after.apply(plan.all_changes)
+    for step in plan.services:
+        setting = target.untrusted.get(step.spec.name)
+        if setting is None or step.action is Action.KEEP:
+            continue
+        for spec in (step.spec, *linked_specs(after, step.spec)):
+            if found := await operations.writer.privileges(spec):
+                shared = f"a namespace with {spec.name}, which has " * (spec != step.spec)
+                raise PermissionDenied(
+                    f"service {short_name(step.spec)} has {shared}{found[0]}, so only"
+                    f" admins may configure it, but it would get {setting}"
+                )
+
+
+async def check_borders(operations: Operations, target: Target, plan: DeployPlan) -> None:
+    """Check what a limited user has prepared with that user's rights, also for an admin."""
+    if caller_apps():  # the whole plan was checked so
+        return
+    role = role_text(DEPLOYER, [target.app.name])
+    for step in plan.services:
+        if (setting := target.confined.get(step.spec.name)) is None:
+            continue
+        names = {step.spec.name}
+        if wanted := target.app.services.get(step.spec.name):
+            names.update(name for _, name in references_of(wanted.spec))
+        changes = [c for c in plan.all_changes if _name_of(c) in names]
+        try:
+            with acting_as(replace(current_caller(), role=role)):
+                await operations.writer.admit(changes)
+        except PermissionDenied as error:
+            raise PermissionDenied(f"{error}. It would get {setting}") from error
+
+
+def _name_of(change: Change) -> str:
+    if isinstance(stored := change.object, Service):
+        return stored.spec.name
+    return stored.name if isinstance(stored, Network | Secret | Config) else ""
+
+
+async def sources_of_deployer(
+    view: Tables, operations: Operations, sources: Sources
+) -> Sources:
+    """Mark a deployer's files, and keep them from privileged services.
+
+    Files that give the same spec today can give any other when an admin sets a variable.
+    """
+    marks = {"by_deployer": True, "by_app_user": bool(caller_apps())}
+    return {
+        name: replace(source, project=replace(source.project, **marks))
+        for name, source in sources.items()
+        if (running := view.service_named(name)) is None
+        or not await operations.writer.privileges(running.spec)
+    }

@@ -1,0 +1,174 @@
+"""Decides which version a planned intent adds to the history, and of which release. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.intents.kinds import (
+    ChangeDomains,
+    ChangeValues,
+    Deploy,
+    Edit,
+    Intent,
+    Rollback,
+    Scale,
+)
+from manager.apps.records.history import History
+from manager.apps.records.observation import inferred_state, unproven_services
+from manager.apps.records.rollback_choice import (
+    is_after_failure,
+    last_attempt,
+    rollback_version,
+    way_further_back,
+)
+from manager.apps.records.versions import current_specs, next_version
+from manager.apps.render.domains import without_domains
+from manager.apps.render.target import Target
+from manager.apps.specs.service_specs import resolved
+from manager.apps.state.app_state import AppState
+from manager.view import View
+from shoal.model.apps.ledger import ANSWERED, VersionFacts
+from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.versions import EDIT, SHOAL_DEPLOY, SHOAL_DOMAIN, AppVersion, VersionState
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec_differences import differing_services
+
+
+class VersionPlan:
+    """`view` is the cluster before the plan, and `draft` after it."""
+
+    def __init__(
+        self, view: View, draft: View, state: AppState, target: Target, now: datetime
+    ) -> None:
+        self._view = view
+        self._draft = draft
+        self._history = state.history
+        self._stopped = state.stopped
+        self._target = target
+        self._now = now
+        self._specs = current_specs(draft, target.app.name)
+
+    def history(self, *, changes_services: bool) -> History:
+        """Return the history with the planned version, unless it has that already."""
+        history, intent = self._history, self._target.intent
+        is_of_release = isinstance(intent, Deploy | Edit | Rollback)
+        if isinstance(intent, Scale) or not (is_of_release or self._target.app.services):
+            return history
+        for last in history.versions[-1:]:
+            is_same = not changes_services and are_same_specs(last.services, self._specs)
+            if is_same or last.services == self._specs:
+                return self._repeated(last, changes_services=changes_services)
+        unfinished = [
+            version
+            for version in history.versions
+            if version.state is VersionState.UNFINISHED and not history.facts(version).awaited
+        ]
+        current = history.current
+        is_known = current is not None and (self._target.amends or current in history.worked())
+        if is_known and not (unfinished or changes_services):
+            return history
+        for version in unfinished:
+            state = inferred_state(self._view, history, version)
+            state = VersionState.SUPERSEDED if state is VersionState.UNFINISHED else state
+            history = history.with_version(replace(version, state=state))
+        version = self._new_version()
+        return history.with_version(version, self._facts(version))
+
+    def _repeated(self, last: AppVersion, *, changes_services: bool) -> History:
+        facts = self._history.facts(last)
+        if self._target.deploy:
+            facts = replace(facts, behind=())
+        if changes_services and last.state is not VersionState.UNFINISHED:
+            last = replace(last, state=VersionState.UNFINISHED, updated_at=self._now)
+        return self._history.with_version(last, facts)
+
+    def _new_version(self) -> AppVersion:
+        history, target = self._history, self._target
+        source = _source_of(target.intent)
+        version = next_version(self._draft, history.app, history.versions, source, self._now)
+        waits = dict(version.depends_on) | {
+            name: {
+                dependency.service: dependency.condition.value
+                for dependency in service.depends_on
+                if dependency.required or target.restores
+            }
+            for name, service in target.intent.app.services.items()
+            if not (target.deploy and name in target.deploy.reseeded)
+        }
+        return replace(
+            version,
+            state=VersionState.UNFINISHED,
+            restores=target.restores,
+            changes=tuple(differing_services(history.live, version.services)),
+            depends_on={name: others for name, others in waits.items() if others},
+        )
+
+    def _facts(self, version: AppVersion) -> VersionFacts:
+        history, target = self._history, self._target
+        release, behind = history.release_of(history.live), history.lag(history.live).behind
+        if (restored := history.numbered(target.restores)) is not None:
+            release, behind = history.release(restored), history.facts(restored).behind
+        elif isinstance(target.intent, Deploy | Edit):
+            new = {
+                name: history.release_number(spec) or version.number
+                for name, spec in self._specs.items()
+                if not self._keeps_release(spec)
+            }
+            release = {**release, **new}
+            left = () if target.deploy else behind
+            behind = tuple(name for name in left if name not in (*new, *target.removed))
+        unwatched = {
+            name: spec
+            for name, spec in self._specs.items()
+            if name not in target.app.services or name in self._stopped
+        }
+        return VersionFacts(
+            created_at=version.created_at,
+            releases=tuple(release[name] for name in sorted(self._specs)),
+            behind=behind,
+            unproven=tuple(sorted(unproven_services(history, unwatched))),
+        )
+
+    def _keeps_release(self, spec: ServiceSpec) -> bool:
+        """Whether the service gets at most other settings, replicas or `--domain`."""
+        if (before := self._history.live.get(spec.name)) is None:
+            return False
+        if (reconfigured := self._target.reconfigured.get(spec.name)) and before != spec:
+            try:
+                before = resolved(self._draft, reconfigured, None)
+            except InvalidArgument:  # the running files need an object that the new ones do not
+                return False
+        if any(DOMAIN_FROM_FLAG in side.labels for side in (before, spec)):
+            before, spec = without_domains(before), without_domains(spec)
+        return is_same_spec(before, spec)
+
+
+def _source_of(intent: Intent) -> str:
+    match intent:
+        case Rollback():
+            return f"rollback to {intent.version}"
+        case ChangeValues():
+            return intent.command
+        case ChangeDomains():
+            return SHOAL_DOMAIN
+        case _:
+            return SHOAL_DEPLOY if isinstance(intent, Deploy) else EDIT
+
+
+def idle_rollback_notice(history: History, intent: Rollback) -> str:
+    """Explain a rollback that changes nothing. It succeeds only if that may be meant."""
+    restored = rollback_version(history, intent.version)
+    runs = f"{history.app} already runs the release of version {restored.number}"
+    advice = way_further_back(history, restored)
+    if not intent.is_default:
+        return f"{runs}; a rollback keeps variables, secrets, domains and replicas"
+    if not is_after_failure(history):
+        raise FailedPrecondition(
+            f"nothing to roll back: version {restored.number} differs only in settings, which a"
+            f" rollback keeps; {advice}"
+        )
+    if last_attempt(history) == ANSWERED:
+        raise FailedPrecondition(f"nothing to roll back: {runs}; {advice}")
+    return f"the last deploy failed, and {runs}; {advice}"

@@ -1,0 +1,177 @@
+"""An app's versions, grouped into releases, with what has worked. Pure.
+
+A *release* is what a version has apart from settings, replicas and restarts. It is written as a
+number for each service: that of the version which introduced the service's code.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
+from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
+from shoal.model.spec.service import ServiceSpec
+
+KEPT_VERSIONS = 10
+KEPT_RELEASES = 10
+
+Specs = Mapping[str, ServiceSpec]
+Release = Mapping[str, int]
+
+
+class Lag(NamedTuple):
+    """The services that lack a release, and those that lack a value, which others have."""
+
+    behind: tuple[str, ...] = ()
+    stale: tuple[str, ...] = ()
+
+
+class History(Struct, frozen=True, kw_only=True):
+    """`versions` are in the order of their numbers, and `live` has the services' specs."""
+
+    app: str
+    versions: tuple[AppVersion, ...]
+    ledger: AppLedger
+    live: Specs
+
+    @property
+    def last_number(self) -> int:
+        return self.versions[-1].number if self.versions else 0
+
+    @property
+    def current(self) -> AppVersion | None:
+        """The version that the services have; None if they have parts of several."""
+        return self.matching(self.live)
+
+    @property
+    def current_number(self) -> int:
+        return version.number if (version := self.current) is not None else 0
+
+    def numbered(self, number: int) -> AppVersion | None:
+        return next((version for version in self.versions if version.number == number), None)
+
+    def facts(self, version: AppVersion) -> VersionFacts:
+        return self.ledger.versions[version.number]
+
+    def release(self, version: AppVersion) -> Release:
+        return dict(zip(sorted(version.services), self.facts(version).releases, strict=True))
+
+    def source_number(self, version: AppVersion, name: str) -> int:
+        """Return the version with which the service's files and values are stored."""
+        numbers = self.facts(version).sources
+        return numbers[sorted(version.services).index(name)] if numbers else version.number
+
+    def matching(self, specs: Specs) -> AppVersion | None:
+        same = [v for v in reversed(self.versions) if are_same_specs(v.services, specs)]
+        # A version that failed for its replicas alone does not run.
+        meant = (v for v in same if v.state is not VersionState.FAILED or v.services == specs)
+        return next(meant, same[0] if same else None)
+
+    def holder(self, spec: ServiceSpec | None) -> AppVersion | None:
+        """Return the newest version that has a spec, if possible one that has not failed."""
+        found = None
+        for version in reversed(self.versions):
+            if spec is not None and is_same_spec(version.services.get(spec.name), spec):
+                if version.state in (VersionState.DEPLOYED, VersionState.UNFINISHED):
+                    return version
+                found = found or version
+        return found
+
+    def release_number(self, spec: ServiceSpec | None) -> int:
+        """Return one spec's part of a release; 0 if no version has the spec."""
+        version = self.holder(spec)
+        return self.release(version)[spec.name] if version and spec else 0
+
+    def release_of(self, specs: Specs) -> Release:
+        if (version := self.matching(specs)) is not None:
+            return self.release(version)
+        return {name: self.release_number(spec) for name, spec in specs.items()}
+
+    def working(self, name: str) -> ServiceSpec | None:
+        """Return the service's last spec that worked."""
+        version = self.numbered(self.ledger.working.get(name, 0))
+        return version.services.get(name) if version is not None else None
+
+    def accepted(self, name: str) -> ServiceSpec:
+        """Return the service's spec, or if that is on trial or has failed, the working one."""
+        spec = self.live[name]
+        version = self.holder(spec)
+        is_deployed = version is not None and version.state is VersionState.DEPLOYED
+        return spec if is_deployed else self.working(name) or spec
+
+    def worked(self) -> list[AppVersion]:
+        """Return the versions that show that their release works, oldest first.
+
+        A broken service that a deploy has left alone does not count against that deploy while
+        it is still there, since a rollback would leave it alone too.
+        """
+        running = self.release_of(self.live)
+        return [
+            version
+            for version in self.versions
+            if version.state is VersionState.DEPLOYED and not self.facts(version).behind
+            if all(
+                not is_of_settings(version) and running.get(name) == self.release(version)[name]
+                for name in self.facts(version).unproven
+            )
+        ]
+
+    def lag(self, specs: Specs) -> Lag:
+        """Return in which services these specs are only partly updated."""
+        if not (specs and self.versions):
+            return Lag()
+        if (version := self.matching(specs)) is not None:
+            return Lag(self.facts(version).behind, self.facts(version).stale)
+        release = self.release_of(specs)
+        if same := [v for v in self.versions if self.release(v) == release]:
+            facts, wanted = self.facts(same[-1]), same[-1].services
+            stale = {n for n in specs if not is_same_spec(specs[n], wanted[n])}
+            return Lag(facts.behind, tuple(sorted({*stale, *facts.stale})))
+        newest = self.release(self.last_release_change())
+        names = {**newest, **release}
+        return Lag(tuple(sorted(n for n in names if newest.get(n) != release.get(n))))
+
+    def last_release_change(self) -> AppVersion:
+        """Return the newest deploy, edit, rollback or change through the Engine API."""
+        changes = (v for v in reversed(self.versions) if not is_of_settings(v))
+        return next(changes, self.versions[0])
+
+    def with_ledger(self, **fields: object) -> "History":
+        return replace(self, ledger=replace(self.ledger, **fields))
+
+    def with_attempt(self, outcome: str) -> "History":
+        return self.with_ledger(attempt=Attempt(self.last_number, outcome))
+
+    def with_version(self, version: AppVersion, facts: VersionFacts | None = None) -> "History":
+        """Add a version, or replace the one with its number."""
+        versions = {**{one.number: one for one in self.versions}, version.number: version}
+        known = {**self.ledger.versions, version.number: facts or self.facts(version)}
+        return replace(self.with_ledger(versions=known), versions=tuple(versions.values()))
+
+    def trimmed(self, needed: Iterable[int] = ()) -> "History":
+        """Drop old versions, except those of recent releases and those that a service needs."""
+        if len(self.versions) <= KEPT_VERSIONS:
+            return self
+        kept = {*needed, *(version.number for version in self.versions[-KEPT_VERSIONS:])}
+        kept.add(self.last_release_change().number)
+        releases: dict[object, list[int]] = {}
+        for version in reversed(self.worked()):
+            releases.setdefault(tuple(self.release(version).items()), []).append(version.number)
+        for numbers in list(releases.values())[:KEPT_RELEASES]:
+            kept |= {numbers[0], numbers[-1]}
+        working = {n: v.number for n in self.live if (v := self.holder(self.working(n)))}
+        kept |= {v.number for v in map(self.holder, self.live.values()) if v}
+        kept |= {*working.values(), *self.ledger.unanswered.values()}
+        facts = {number: one for number, one in self.ledger.versions.items() if number in kept}
+        return replace(
+            self.with_ledger(versions=facts, working=working),
+            versions=tuple(version for version in self.versions if version.number in kept),
+        )
+
+
+def is_of_settings(version: AppVersion) -> bool:
+    """Whether a command made the version that does not change the release."""
+    return not version.restores and version.source not in (SHOAL_DEPLOY, EDIT, ENGINE_API)

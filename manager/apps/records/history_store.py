@@ -1,0 +1,83 @@
+"""The one reader and the one writer of an app's history. Pure."""
+
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.records.adoption import adopted_history
+from manager.apps.records.history import History
+from manager.apps.records.observation import observed
+from manager.apps.records.overrides import with_overrides
+from manager.apps.records.versions import running_rollout, stored_versions
+from manager.store.codec import encode_object
+from manager.view import View
+from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.scale import are_same_specs
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.errors import InvalidArgument, NotFound
+
+VERSION_BYTES = 1 << 20
+
+
+def read_history(view: View, app: str, now: datetime | None = None) -> History:
+    """Return the history, with all that has happened since it was stored.
+
+    A reader that stores it gives `now`, so that the age of tasks counts.
+    """
+    stored = observed(view, adopted_history(view, app), now)
+    history = with_overrides(view, stored)
+    if history.last_number != stored.last_number:
+        return _trimmed(view, observed(view, history, now))
+    for last in history.versions[-1:]:
+        is_scaled = last.services != history.live and are_same_specs(
+            last.services, history.live
+        )
+        if is_scaled and last.state is VersionState.DEPLOYED and not running_rollout(view, app):
+            # A rollback that brings back a removed service gives it its last replicas.
+            return history.with_version(replace(last, services=history.live))
+    return history
+
+
+def existing_history(view: View, app: str, now: datetime | None = None) -> History:
+    if not (history := read_history(view, app, now)).versions:
+        raise NotFound(f"app {app} not found")
+    return history
+
+
+def history_changes(view: View, history: History) -> tuple[Change, ...]:
+    """Return the changes that store a history which was read from this view."""
+    if not history.versions:
+        return ()
+    stored = {version.number: version for version in stored_versions(view, history.app)}
+    history = _trimmed(view, history)
+    changes: list[Change] = []
+    for version in history.versions:
+        if (before := stored.pop(version.number, None)) is None:
+            _check_size(version)
+            changes.append(Create(version))
+        elif before != version:
+            changes.append(Update(version))
+    changes += map(Delete, stored.values())
+    if (ledger := view.keyed(AppLedger, history.app)) != history.ledger:
+        changes.append(Update(history.ledger) if ledger else Create(history.ledger))
+    return tuple(changes)
+
+
+def catching_up(view: View, app: str, now: datetime) -> tuple[Change, ...]:
+    """Return the changes that store what the tasks show, before a write hides it."""
+    return history_changes(view, read_history(view, app, now))
+
+
+def _trimmed(view: View, history: History) -> History:
+    rollout = running_rollout(view, history.app)
+    goes_on = history.versions[-1].source == ENGINE_API
+    return history.trimmed([rollout.app_version] if rollout and goes_on else [])
+
+
+def _check_size(version: AppVersion) -> None:
+    if (size := len(encode_object(version))) > VERSION_BYTES:
+        raise InvalidArgument(
+            f"the services of app {version.app} are too large together: {size} bytes, the"
+            f" limit is {VERSION_BYTES}; move long values into configs, or split the app"
+        )

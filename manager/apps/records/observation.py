@@ -1,0 +1,154 @@
+"""Brings an app's history up to date with what its tasks show. Pure."""
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.records.history import History, Specs
+from manager.apps.records.versions import running_rollout
+from manager.apps.specs.health import Health, health_of, was_rolled_back
+from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
+from manager.apps.specs.service_specs import has_same_tasks
+from manager.view import View, is_stopped
+from shoal.model.apps.ledger import VersionFacts
+from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.defaults import job_schedule
+from shoal.model.objects import Service
+
+
+def observed(view: View, history: History, now: datetime | None) -> History:
+    """Note the specs that work, and the outcomes of versions that no rollout watches."""
+    services = {service.spec.name: service for service in view.services_of_app(history.app)}
+    health = {
+        name: Health.PROVEN
+        if is_same_spec(history.working(name), service.spec)
+        else _health(view, history, service, now)
+        for name, service in services.items()
+    }
+    history = with_working(history, (n for n in services if health[n] is Health.PROVEN))
+    rollout = running_rollout(view, history.app)
+    for version in history.versions:
+        facts, state = history.facts(version), version.state
+        if not facts.unproven and state is not VersionState.UNFINISHED:
+            continue
+        own = {
+            name: health[name]
+            for name, spec in version.services.items()
+            if is_same_spec(spec, history.live.get(name))
+        }
+        left = _without_proven(view, history, version, own)
+        if rollout is None or rollout.app_version != version.number:
+            if facts.awaited:
+                state = _of_override(version, left.awaited, own, services)
+            elif state is VersionState.UNFINISHED:
+                state = inferred_state(view, history, version)
+        history = history.with_version(replace(version, state=state), left)
+    return history
+
+
+def with_working(history: History, names: Iterable[str]) -> History:
+    """Note that the present specs of these services work."""
+    live, ledger = history.live, history.ledger
+    working = {name: number for name, number in ledger.working.items() if name in live}
+    for name in names:
+        is_new = not is_same_spec(history.working(name), live[name])
+        if is_new and (version := history.holder(live[name])) is not None:
+            working[name] = version.number
+    unanswered = {
+        name: number
+        for name, number in ledger.unanswered.items()
+        if name in live and working.get(name) == ledger.working.get(name)
+    }
+    return history.with_ledger(working=working, unanswered=unanswered)
+
+
+def unproven_services(history: History, specs: Specs) -> Iterator[str]:
+    """Yield the services whose specs have neither worked nor been deployed successfully."""
+    for name, spec in specs.items():
+        if not is_same_spec(history.working(name), spec) and not any(
+            version.state is VersionState.DEPLOYED
+            and name not in history.facts(version).unproven
+            and is_same_spec(version.services.get(name), spec)
+            for version in reversed(history.versions)
+        ):
+            yield name
+
+
+def _health(view: View, history: History, service: Service, now: datetime | None) -> Health:
+    spec, working = service.spec, history.working(service.spec.name)
+    silent = history.numbered(history.ledger.unanswered.get(spec.name, 0))
+    if silent is not None and is_same_spec(silent.services.get(spec.name), spec):
+        return Health.FAILED
+    health = health_of(view, service, now)
+    if health is Health.IDLE and working is not None and has_same_tasks(working, spec):
+        return Health.PROVEN
+    return health
+
+
+def _without_proven(
+    view: View, history: History, version: AppVersion, health: Mapping[str, Health]
+) -> VersionFacts:
+    facts, release = history.facts(version), history.release(version)
+
+    def is_proven(name: str) -> bool:
+        if health.get(name) is Health.IDLE and (service := view.service_named(name)):
+            if name in facts.awaited:
+                return not is_stopped(view, service)
+        elif health.get(name) in (Health.PROVEN, Health.READY) and name in facts.awaited:
+            return True
+        return release[name] == history.release_number(history.working(name))
+
+    left = tuple(name for name in facts.unproven if not is_proven(name))
+    return replace(facts, unproven=left, awaited=tuple(n for n in facts.awaited if n in left))
+
+
+def _of_override(
+    version: AppVersion,
+    awaited: Sequence[str],
+    health: Mapping[str, Health],
+    services: Mapping[str, Service],
+) -> VersionState:
+    if not awaited:
+        return VersionState.DEPLOYED
+    if version.state is not VersionState.UNFINISHED:
+        return version.state
+    replaced = [name for name in awaited if name not in health]
+    if any(health.get(name) is Health.FAILED for name in awaited) or any(
+        name in services and was_rolled_back(services[name]) for name in replaced
+    ):
+        return VersionState.FAILED
+    return VersionState.SUPERSEDED if replaced else version.state
+
+
+def inferred_state(view: View, history: History, version: AppVersion) -> VersionState:
+    """Return the outcome that the services show for a version whose rollout gave none."""
+    services = view.services_of_app(version.app)
+    if any(_has_failed(view, service, version) for service in services):
+        return VersionState.FAILED
+    unproven = set(unproven_services(history, history.live))
+    runs = are_same_specs(version.services, history.live) and all(
+        job_schedule(service.spec)
+        or (
+            readiness_of(view, service).is_ready
+            and update_state(service) not in (*IN_PROGRESS, *PAUSED)
+            and not (service.spec.name in unproven and _is_doubtful(view, service))
+        )
+        for service in services
+    )
+    return VersionState.DEPLOYED if runs else VersionState.UNFINISHED
+
+
+def _is_doubtful(view: View, service: Service) -> bool:
+    return is_stopped(view, service) or bool(readiness_of(view, service).crashed)
+
+
+def _has_failed(view: View, service: Service, version: AppVersion) -> bool:
+    """Whether the service failed during this version's deploy, not before it."""
+    if not is_same_spec(service.spec, version.services.get(service.spec.name)):
+        status = service.update_status
+        began = status.started_at if status is not None and was_rolled_back(service) else None
+        return began is not None and began >= version.updated_at
+    has_stopped = update_state(service) in PAUSED or bool(readiness_of(view, service).given_up)
+    return has_stopped and service.updated_at > version.updated_at

@@ -1,0 +1,88 @@
+"""Enters the verdict of a rollout or a start into the app's history."""
+
+from collections.abc import Collection, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.records.history import History, is_of_settings
+from manager.apps.records.history_store import history_changes, read_history
+from manager.apps.records.observation import with_working
+from manager.apps.records.rollback_choice import is_after_failure
+from manager.apps.records.value_marks import with_failed_values
+from manager.apps.specs.readiness import readiness_of
+from manager.apps.specs.service_specs import has_same_tasks
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
+from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
+from shoal.model.changes import Change
+from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.spec.service import ServiceSpec
+
+
+def with_verdict(
+    view: View, history: History, rollout: AppRollout, state: VersionState, now: datetime
+) -> History:
+    """Note how a rollout has ended. A version that succeeded once stays deployed."""
+    version = history.numbered(rollout.app_version) if rollout.is_last_version else None
+    specs = version.services if version is not None else history.live
+    proven = (
+        name
+        for name, step in rollout.services.items()
+        if step.now.phase is Phase.SUCCEEDED and (service := view.service_named(name))
+        if is_same_spec(specs.get(name), service.spec) and readiness_of(view, service).ready
+    )
+    history = with_working(history, proven)
+    if version is not None and version.state is not VersionState.DEPLOYED:
+        history = history.with_version(replace(version, state=state, updated_at=now))
+        return history if rollout.is_of_settings else history.with_ledger(attempt=None)
+    if not rollout.starts:
+        return history
+    if state is VersionState.FAILED:
+        return history.with_attempt(FAILED)
+    outcome = ANSWERED if rollout.is_rollback else SUCCEEDED
+    return history.with_attempt(outcome) if is_after_failure(history) else history
+
+
+def with_unanswered(history: History, version: AppVersion, names: Collection[str]) -> History:
+    """Note that these services run but do not respond, unless their specs have before."""
+    working, unanswered = dict(history.ledger.working), dict(history.ledger.unanswered)
+    good = [
+        other
+        for other in history.versions
+        if other.number < version.number and other.state is VersionState.DEPLOYED
+    ]
+    for name in version.services.keys() & set(names):
+        spec, before = version.services[name], history.numbered(working.get(name, 0))
+        if is_same_spec(history.working(name), spec):
+            before = good[-1] if good else None
+        if before is None or (old := before.services.get(name)) is None:
+            continue
+        if is_same_spec(old, spec) or (is_of_settings(version) and has_same_tasks(old, spec)):
+            continue
+        working[name] = before.number
+        unanswered[name] = version.number
+    return history.with_ledger(working=working, unanswered=unanswered)
+
+
+def first_run_failures(
+    view: View, sealer: Sealer, spec: ServiceSpec, now: datetime
+) -> Sequence[Change]:
+    """Return the changes for a spec that was stored while it was stopped, and fails now."""
+    history = read_history(view, app_of(spec.labels), now)
+    since = history.ledger.working.get(spec.name, history.last_number)
+    untried = [
+        version
+        for version in history.versions
+        if version.number > since and version.state is VersionState.DEPLOYED
+        if is_same_spec(version.services.get(spec.name), spec)
+    ]
+    if not untried or is_same_spec(history.working(spec.name), spec):
+        return ()
+    for version in untried:
+        history = history.with_version(
+            replace(version, state=VersionState.FAILED, updated_at=now)
+        )
+    return history_changes(view, with_failed_values(view, sealer, history, [spec]))

@@ -1,0 +1,52 @@
+"""The result of rendering, which the planner takes. Pure."""
+
+from collections.abc import Mapping
+
+from msgspec import Struct, field
+
+from manager.apps.compose.app_spec import AppSpec
+from manager.apps.intents.kinds import Deploy, Intent, Rollback
+from manager.apps.records.history import Specs
+from manager.apps.records.source_history import Sources
+
+
+class Target(Struct, frozen=True, kw_only=True):
+    """The objects to create or update for an intent, and the services to remove.
+
+    Attributes:
+        app: the services to write or watch, by their full names, and the objects that they use.
+        sources: of all services that the app will have, to store with the version.
+        notices: what the app's settings and scale do to the intent.
+        reconfigured: the running specs with the values that a deploy brings. A service that
+            ends up like this keeps its release.
+        stale: the services that will lack a value which others have.
+        new_images: the services whose image a variable has changed; it is not pinned yet.
+        untrusted: by service, a setting that reaches it and that no admin has set.
+        confined: by service, a change that a user who is limited to apps has prepared.
+    """
+
+    intent: Intent
+    app: AppSpec
+    removed: tuple[str, ...] = ()
+    sources: Sources = field(default_factory=dict)
+    notices: tuple[str, ...] = ()
+    reconfigured: Specs = field(default_factory=dict)
+    stale: tuple[str, ...] = ()
+    new_images: frozenset[str] = frozenset()
+    untrusted: Mapping[str, str] = field(default_factory=dict)
+    confined: Mapping[str, str] = field(default_factory=dict)
+
+    @property
+    def deploy(self) -> Deploy | None:
+        """The intent, if the specs come from a project."""
+        return self.intent if isinstance(self.intent, Deploy) else None
+
+    @property
+    def restores(self) -> int:
+        """The version that a rollback returns to; otherwise 0."""
+        return self.intent.version if isinstance(self.intent, Rollback) else 0
+
+    @property
+    def amends(self) -> bool:
+        """Whether it changes the running specs. A deploy or rollback replaces them."""
+        return not isinstance(self.intent, Deploy | Rollback)

@@ -1,0 +1,74 @@
+"""Finds the values in a rendered spec that no admin has chosen. Reads files."""
+
+from manager.apps.records.service_source import ServiceSource
+from manager.apps.records.settings import VARIABLE, present
+from manager.apps.render.refresh import Refreshed, Refresher
+from manager.apps.specs.spec_entries import container_of
+from shoal.model.apps.settings import secret_name
+from shoal.model.apps.versions import app_of, short_name
+
+
+def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:
+    """Describe a setting that reaches the spec, and that a deployer has set."""
+    settings, spec = refresher.settings.of_service(result.spec.name), result.spec
+    uses = refresher.finder.of(old, spec)
+    for setting, kept in refresher.settings.kept(spec.name).items():
+        is_used = setting.name in uses.names or short_name(spec) in kept.entry.services
+        if kept.has_own:
+            is_used = setting.name in refresher.changed_names(old, result.source, uses)
+        if (
+            setting.kind == VARIABLE
+            and is_used
+            and kept.value is not None
+            and not kept.entry.by_admin
+        ):
+            return (
+                f"the earlier value of {setting.name}, which {kept.entry.updated_by} has set as"
+                " a deployer. Set it as an admin first, without --no-deploy"
+            )
+    for name, entry in present(settings.variables).items():
+        if not entry.by_admin and (name in uses.names or short_name(spec) in entry.services):
+            return (
+                f"the variable {name}, which {entry.updated_by} has set as a deployer. Check"
+                f" it with `shoal env ls --reveal {name}`, and set it again as an admin"
+            )
+    used = {reference.secret_name for reference in container_of(spec).secrets}
+    for key, entry in present(settings.secrets).items():
+        if not entry.by_admin and secret_name(app_of(spec.labels), key) in used:
+            return (
+                f"the secret {key}, which no admin has stored. Set it again as an admin, with"
+                f" `shoal secret set {key}`"
+            )
+    if old.project.by_deployer and refresher.changed_names(old, result.source, uses):
+        return (
+            "new values through a Compose file that a deployer has deployed. Check the file,"
+            " add --no-deploy, and deploy it as an admin"
+        )
+    return ""
+
+
+def confined_setting(
+    refresher: Refresher, old: ServiceSource, running: ServiceSource | None, result: Refreshed
+) -> str:
+    """Describe a new value that may name another app's object, if a limited user chose it."""
+    uses, kept = (
+        refresher.finder.of(old, result.spec),
+        refresher.settings.kept(result.spec.name),
+    )
+    entries = dict(refresher.settings.stored.variables)
+    entries |= {key.name: one.entry for key, one in kept.items() if key.kind == VARIABLE}
+    changed = refresher.changed_names(old, result.source, uses)
+    new = refresher.changed_names(running or ServiceSource(), result.source, uses)
+    naming = uses.other | uses.at_deploy
+    for name in sorted(naming & (changed | new) & entries.keys()):
+        if entries[name].by_app_user:
+            return (
+                f"the variable {name}, which {entries[name].updated_by} has changed as a"
+                " limited user. Check it, and set it again as an admin"
+            )
+    if old.project.by_app_user and naming & changed:
+        return (
+            "new values through a Compose file that a limited user has deployed. Check the"
+            " file, add --no-deploy, and deploy it as an admin"
+        )
+    return ""

@@ -1,0 +1,64 @@
+"""Lets an update, a rollout and a canary go on while their service is scaled. Pure."""
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from manager.apps.records.versions import running_rollout
+from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.view import View
+from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.autoscaling.settings import MANUAL_LABEL
+from shoal.model.canary.records import Canary
+from shoal.model.changes import Change, Update
+from shoal.model.objects import Service
+
+
+def still_updating(view: View, before: Service, scaled: Service) -> Service:
+    """Return the scaled service with the progress and the old spec of its unfinished update."""
+    rollout = running_rollout(view, app_of(before.spec.labels))
+    step = rollout.services.get(before.spec.name) if rollout is not None else None
+    is_written = step is not None and step.spec_version != before.spec_version
+    if not is_written and update_state(before) not in (*IN_PROGRESS, *PAUSED):
+        return scaled
+    progress, previous = before.update, before.previous_spec
+    if progress is not None and progress.spec_version == before.spec_version:
+        progress = replace(progress, spec_version=scaled.spec_version)
+    return replace(
+        scaled,
+        update=progress,
+        update_status=before.update_status,
+        previous_spec=previous and with_scale_of(previous, scaled.spec),
+        previous_spec_version=before.previous_spec_version,
+    )
+
+
+def scaled_rollout(view: View, before: Service, scaled: Service) -> Iterator[Change]:
+    """Yield the changes that give the rollout the replicas, and hide the write from it."""
+    name, writes = before.spec.name, scaled.spec_version - before.spec_version
+    if (rollout := running_rollout(view, app_of(before.spec.labels))) is None:
+        return
+    version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
+    if version is not None and (spec := version.services.get(name)) is not None:
+        services = {**version.services, name: with_scale_of(spec, scaled.spec)}
+        yield Update(replace(version, services=services))
+    if (step := rollout.services.get(name)) is not None:
+        step = replace(step, spec_version=step.spec_version + writes, keeps_scale=True)
+        yield Update(replace(rollout, services={**rollout.services, name: step}))
+    if (canary := view.keyed(Canary, before.id)) is not None and not canary.has_ended:
+        yield Update(replace(canary, spec_version=canary.spec_version + writes))
+
+
+def client_update(view: View, before: Service, after: Service) -> tuple[Change, ...]:
+    """Return the changes of an Engine API update. Scaling leaves the app's rollout alone."""
+    old, new = before.spec, after.spec
+    is_scale = old.mode != new.mode or (MANUAL_LABEL in old.labels) != (
+        MANUAL_LABEL in new.labels
+    )
+    if not (is_scale and running_rollout(view, app_of(old.labels)) and is_same_spec(old, new)):
+        return (Update(after),)
+    if old.task_template.force_update != new.task_template.force_update:
+        return (Update(after),)
+    scaled = still_updating(view, before, replace(after, spec=with_scale_of(old, new)))
+    return Update(scaled), *scaled_rollout(view, before, scaled)

@@ -1,0 +1,106 @@
+"""One value for what an app's owner wants. Reading it parses files, so use a thread."""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec import Struct
+
+from manager.apps.compose.app_spec import AppService, in_order
+from manager.apps.files.uses import UseFinder
+from manager.apps.records.history import History, Specs
+from manager.apps.records.history_store import read_history
+from manager.apps.records.service_source import ServiceSource
+from manager.apps.records.settings import added_domains, read_settings
+from manager.apps.records.source_history import SourceHistory
+from manager.apps.records.value_marks import failed_settings, with_rollout_judged
+from manager.apps.records.versions import running_rollout
+from manager.apps.specs.readiness import IN_PROGRESS, update_state
+from manager.apps.specs.service_specs import named
+from manager.apps.state.settings import SettingsState, ValueReader
+from manager.store.encryption import Sealer
+from manager.view import View, is_stopped
+from shoal.model.rollouts import AppRollout
+from shoal.model.spec.service import ServiceSpec
+
+
+class ServiceRelease(Struct, frozen=True):
+    """A service's code: a spec with its pinned image and seeds, and what it was made from.
+
+    The spec includes the overrides of Engine API clients. Rendering only applies differences to
+    it, so they stay, and a newer converter restarts nothing.
+    """
+
+    service: AppService
+    source: ServiceSource
+
+
+class AppState(Struct, frozen=True, kw_only=True):
+    """The parts of an app, which change independently. Services have their full names.
+
+    Attributes:
+        release: in the order of `depends_on`.
+        scale: for each service, a spec whose replicas it gets. One that is missing gets those
+            of its release.
+        sources: has the history: earlier releases, overrides, and whether they worked.
+        unfinished: the services whose update has no verdict yet.
+    """
+
+    release: Mapping[str, ServiceRelease]
+    settings: SettingsState
+    scale: Mapping[str, ServiceSpec]
+    stopped: frozenset[str]
+    sources: SourceHistory
+    unfinished: frozenset[str]
+    finder: UseFinder
+
+    @property
+    def history(self) -> History:
+        return self.sources.history
+
+
+def read_state(
+    view: View, sealer: Sealer, history: History, specs: Specs | None = None
+) -> AppState:
+    """Return the state of the app's services, or of `specs` that its history has."""
+    app, specs = history.app, specs or history.live
+    sources, stored = SourceHistory(view, sealer, history), read_settings(view, sealer, app)
+    services, finder = view.services_of_app(app), UseFinder()
+    by_name = {spec.name: spec for spec in named(view, specs.values())}
+    order = in_order(specs, history.versions[-1].depends_on if history.versions else {})
+    release = {
+        name: ServiceRelease(
+            AppService(spec=by_name[name], depends_on=waits), sources.of(specs[name])
+        )
+        for name, waits in order.items()
+    }
+    reader = ValueReader(stored, history.ledger.authors, finder)
+    settings = SettingsState(
+        stored=stored,
+        domains=added_domains(view, app),
+        failed=failed_settings(history, stored),
+        running={name: reader.of(specs[name], one.source) for name, one in release.items()},
+        accepted={s.name: reader.of(s, sources.of(s)) for s in map(history.accepted, specs)},
+    )
+    rollout = running_rollout(view, app)
+    steps = rollout.services.items() if rollout is not None else ()
+    return AppState(
+        release=release,
+        settings=settings,
+        scale=specs,
+        stopped=frozenset(s.spec.name for s in services if is_stopped(view, s)),
+        sources=sources,
+        unfinished=frozenset(
+            {s.spec.name for s in services if update_state(s) in IN_PROGRESS}
+            | {name for name, step in steps if step.action != "keep" and not step.now.failure}
+        ),
+        finder=finder,
+    )
+
+
+def judged_history(
+    view: View, sealer: Sealer, app: str, now: datetime | None = None
+) -> History:
+    """Return the history for `read_state`, with the values that have just failed."""
+    return with_rollout_judged(
+        view, sealer, read_history(view, app, now), view.keyed(AppRollout, app)
+    )

@@ -1,0 +1,40 @@
+"""Chooses the spec that an automatic rollback restores. Pure."""
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.defaults import mode_of
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+
+
+def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
+    """Return the last spec that worked if its app has recorded that, else the previous one."""
+    return earlier_working_spec(view, service) or service.previous_spec
+
+
+def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:
+    """Return the last spec that worked, unless it is the present one or is not known."""
+    spec, previous, app = service.spec, service.previous_spec, app_of(service.spec.labels)
+    ledger = view.keyed(AppLedger, app) if app else None
+    if ledger is None or previous is None:
+        return None
+    versions = view.all_keyed(AppVersion, app)
+    specs = {version.number: version.services.get(spec.name) for version in versions}
+    working = specs.get(ledger.working.get(spec.name, 0))
+    is_up_to_date = all(map(ledger.knows, versions)) and any(
+        is_same_spec(previous, known) for known in specs.values()
+    )
+    if working is None or not is_up_to_date or mode_of(working) is not mode_of(spec):
+        return None
+    if is_same_spec(working, spec):
+        return None
+    if is_same_spec(working, previous):
+        return previous
+    for task in view.tasks_of_service(service.id):
+        if task.wanted and is_same_spec(task.service_spec, working):  # so that it keeps running
+            working = replace(working, task_template=task.service_spec.task_template)
+    return with_scale_of(working, spec if is_same_spec(spec, previous) else previous)

@@ -1,0 +1,79 @@
+"""What has worked and what has failed in an app. Pure.
+
+The specs are in the app's versions, so this record only refers to them by number.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec import Struct, field
+
+from shoal.model.apps.versions import AppVersion
+from shoal.model.objects import EPOCH, KeyedObject
+
+FAILED, ANSWERED, SUCCEEDED = "failed", "answered", "succeeded"
+"""The outcomes of an `Attempt`. Answered: it failed, and a rollback found nothing to undo."""
+
+
+class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """How a version relates to the others. Numbers are in the order of the services' names.
+
+    Attributes:
+        created_at: of the version. Numbers start again after an app's removal.
+        releases: for each service, the version that introduced its spec apart from settings.
+        sources: for each service, the version with its files and values; empty for this one.
+        behind: the services that a failed release did not reach, while it reached others.
+        stale: the services that lack a value that others have.
+        unproven: the services whose release has not been seen to work.
+        awaited: those of them that an Engine API client has changed in this version.
+    """
+
+    created_at: datetime
+    releases: tuple[int, ...] = ()
+    sources: tuple[int, ...] = ()
+    behind: tuple[str, ...] = ()
+    stale: tuple[str, ...] = ()
+    unproven: tuple[str, ...] = ()
+    awaited: tuple[str, ...] = ()
+
+
+class Attempt(Struct, frozen=True, gc=False):
+    """The outcome of a deploy that added no version; `after` was the newest one then."""
+
+    after: int
+    outcome: str
+
+
+class Author(Struct, frozen=True, gc=False):
+    """The deployer who set a value."""
+
+    name: str
+    is_app_user: bool
+
+
+class AppLedger(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Keyed by the app. Services have their full names, and values are named by digests.
+
+    Attributes:
+        working: by service, a version that has its last spec that worked.
+        unanswered: by service, a version whose spec ran but did not respond.
+        rolled_back_at: when the last update began whose automatic rollback is accounted for.
+        judged: the `uid` of the last rollout whose failures are in `failed_values`.
+        authors: of deployers' values that are no longer stored, but may still run.
+    """
+
+    table = "app-state"
+
+    versions: Mapping[int, VersionFacts] = field(default_factory=dict)
+    working: Mapping[str, int] = field(default_factory=dict)
+    unanswered: Mapping[str, int] = field(default_factory=dict)
+    attempt: Attempt | None = None
+    rolled_back_at: datetime = EPOCH
+    judged: str = ""
+    failed_values: tuple[str, ...] = ()
+    authors: Mapping[str, Author] = field(default_factory=dict)
+
+    def knows(self, version: AppVersion) -> bool:
+        """Whether it describes this version. Managers before 0.4 add versions without it."""
+        facts = self.versions.get(version.number)
+        return facts is not None and facts.created_at == version.created_at

@@ -1,0 +1,242 @@
+"""Release, settings and scale change independently, so that a rollback always helps."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+
+from manager.apps.commands.start import Start
+from manager.apps.commands.stop import Stop
+from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.rollout.scaling import client_update
+from manager.apps.specs.spec_entries import with_container
+from manager.apps.status.app import app_status
+from manager.apps.status.history import history
+from manager.control.services import ServiceUpdate
+from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.apps.ledger import AppLedger
+from shoal.model.changes import Delete, Group
+from shoal.model.errors import FailedPrecondition
+from tests.integration.compose.settings_app import with_app
+from tests.unit.manager.apps.app_cluster import APP, after, project
+
+SHOP = """
+services:
+  web:
+    image: ${WEB:-%s}
+    environment: {DB: "${DB:-one}"}
+  worker:
+    image: %s
+    environment: {DB: "${DB:-one}", WEB: "${WEB:-none}"}
+"""
+
+
+def deploy(app, web, worker="worker", **options):
+    return app.deploy(SHOP % (web, worker), **options)
+
+
+def scale(app, **replicas):
+    return app.cluster.scale(ScaleRequest(replicas=replicas))
+
+
+def web(app):
+    return app.cluster.images()["web"]
+
+
+def behind(app):
+    return app_status(app.cluster.memory, APP, app.operations.me).behind
+
+
+async def docker_update(app, name, rollback="", seconds=60, **fields):
+    await VersionRecorder(app.operations, app.clock).before_write(
+        app.cluster.service(name).spec
+    )
+    service = app.cluster.service(name)
+    spec = with_container(service.spec, **fields)
+    request = ServiceUpdate(spec=spec, version=service.version, rollback=rollback)
+    await app.operations.services.update(service.id, request, client_update)
+    await asyncio.sleep(seconds)
+
+
+async def lifecycle(app, kind, **options):
+    events = asyncio.Queue()
+    await kind(app.operations, app.clock, APP, (), timedelta(), **options).run(events.put)
+    return [events.get_nowait() for _ in range(events.qsize())][-1].verdict
+
+
+@with_app
+async def test_rollback_leaves_the_release_and_keeps_settings_and_scale(app):
+    await deploy(app, "web:1")
+    await deploy(app, "web:2")
+    for number in range(11):
+        await app.set(DB=str(number))
+    await app.set(DB="pending", no_deploy=True)
+    await scale(app, web=3)
+
+    assert (await app.rollback()).succeeded
+    assert (web(app), app.env("web")["DB"], len(app.cluster.running("web"))) == (
+        "web:1",
+        "10",
+        3,
+    )
+    assert "DB is still pending for web, worker" in app.notices
+    await app.rollback()
+    assert (web(app), behind(app)) == ("web:2", ())
+
+
+@with_app
+async def test_deploy_that_only_brings_a_pending_value_is_no_release(app):
+    await deploy(app, "web:1")
+    await deploy(app, "web:2")
+    await app.set(DB="two", no_deploy=True)
+    await deploy(app, "web:2")
+
+    await app.rollback()
+    assert (web(app), app.env("web")["DB"]) == ("web:1", "two")
+
+
+@with_app
+async def test_failed_value_travels_only_on_request(app):
+    await deploy(app, "web:1")
+    assert "partly updated" in (await app.set(WEB="crash")).summary
+    assert (await app.listed())["WEB"].failed
+
+    for command in (lambda: app.set(DB="two"), lambda: deploy(app, "web:2"), app.rollback):
+        assert (await command()).succeeded
+        assert "variable WEB has failed" in app.notices
+        assert behind(app) == ("web",)
+    assert web(app) == "web:1"
+    assert not (await app.set()).succeeded
+    assert not (await app.set(WEB="crash")).succeeded
+    assert (await app.unset("WEB")).succeeded
+    assert not behind(app)
+
+
+@with_app
+async def test_rollback_after_a_failure_never_undoes_a_good_release(app):
+    await deploy(app, "web:1")
+    for fail in (
+        lambda: deploy(app, "crash"),
+        lambda: app.deployer.note_failed_deploy(APP),
+        lambda: docker_update(app, "web", image="crash:2"),
+    ):
+        await deploy(app, "web:2")
+        await fail()
+        assert not (await app.rollback()).changed
+        assert "`shoal rollback shop 1`" in app.notices
+        with pytest.raises(FailedPrecondition, match="`shoal rollback shop 1`"):
+            await app.rollback()
+    await deploy(app, "web:2")
+    await app.rollback()
+    assert web(app) == "web:1"
+
+
+@with_app
+async def test_half_failed_deploy_stays_partial_and_is_no_rollback_target(app):
+    await deploy(app, "web:1")
+    await deploy(app, "web:2", "crash")
+    await lifecycle(app, Start, restarts=True)
+    await app.set(DB="two")
+    await docker_update(app, "web", user="nobody")
+
+    assert list(app.cluster.versions().values()) == ["deployed", "failed", "partial", "partial"]
+    assert behind(app) == ("worker",)
+    await deploy(app, "web:3")
+    await app.rollback()
+    assert (web(app), behind(app)) == ("web:1", ())
+
+
+@with_app
+async def test_automatic_rollback_restores_the_last_spec_that_worked(app):
+    await deploy(app, "web:1")
+    await lifecycle(app, Start, restarts=True)
+    tasks = app.cluster.running("web")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(deploy(app, "hung"))
+        await asyncio.sleep(5)
+        scaling = group.create_task(scale(app, web=2))
+        await asyncio.sleep(5)
+        await docker_update(app, "web", seconds=5, image="hung:2")
+        await deploy(app, "hung:3", timeout=10)
+
+    assert scaling.result().succeeded
+    assert web(app) == "web:1"
+    assert tasks < app.cluster.running("web")
+
+
+@with_app
+async def test_stopped_app_is_rolled_back_when_it_starts_and_fails(app):
+    await deploy(app, "web:1")
+    await lifecycle(app, Stop)
+    assert not (await deploy(app, "crash")).succeeded
+    assert web(app) == "web:1"
+
+    await lifecycle(app, Stop)
+    await app.set(WEB="crash")
+    await scale(app, web=2)
+    assert not (await lifecycle(app, Start, restarts=False)).succeeded
+    assert (web(app), len(app.cluster.running("web"))) == ("web:1", 2)
+    assert (await app.listed())["WEB"].failed
+
+
+@with_app
+async def test_scale_and_docker_update_outlast_a_deploy_that_waits(app):
+    def release(number):
+        waiting = after(f"web:{number}", "db") | {"deploy": {"replicas": 1}}
+        return project(db=f"slow:{number}", web=waiting, api=waiting)
+
+    await app.cluster.deploy(release(1))
+    async with asyncio.TaskGroup() as group:
+        deploying = group.create_task(app.cluster.deploy(release(2)))
+        await asyncio.sleep(1)
+        assert (await scale(app, web=3)).succeeded
+        await docker_update(app, "api", user="nobody")
+
+    assert [failure.service for failure in (await deploying).failures] == ["api"]
+    assert (web(app), len(app.cluster.running("web"))) == ("web:2", 3)
+    assert app.container("api").user == "nobody"
+
+
+@with_app
+async def test_value_that_docker_has_rolled_back_is_pending(app):
+    await app.set(DB="old")
+    await deploy(app, "web:1")
+    await docker_update(app, "web", env=("DB=old", "DEBUG=1"))
+    await app.set(DB="new")
+    await docker_update(app, "web", rollback="previous")
+
+    assert (await app.listed())["DB"].pending == behind(app) == ("web",)
+    await app.set()
+    assert (app.env("web"), behind(app)) == ({"DB": "new", "DEBUG": "1"}, ())
+
+
+@with_app
+async def test_deploy_gets_the_verdict_of_the_settings_that_take_it_over(app):
+    await deploy(app, "web:1")
+    async with asyncio.TaskGroup() as group:
+        deploying = group.create_task(deploy(app, "slow"))
+        await asyncio.sleep(5)
+        await app.set("worker", LEVEL="debug")
+
+    assert (await deploying).succeeded
+    await app.rollback()
+    assert web(app) == "web:1"
+
+
+@with_app
+async def test_history_without_a_ledger_is_adopted(app):
+    await deploy(app, "web:1")
+    await deploy(app, "web:2")
+    await app.set(DB="two")
+    await deploy(app, "web:3", "crash")
+    await app.set(DB="three")
+    await deploy(app, "web:4")
+    memory, before = app.cluster.memory, history(app.cluster.memory, APP)
+    await app.operations.writer.write(
+        lambda: (Group((Delete(memory.keyed(AppLedger, APP)),)), None)
+    )
+
+    assert history(memory, APP) == before
+    assert not (await deploy(app, "web:4")).changed
+    await app.rollback()
+    assert (web(app), app.env("web")["DB"]) == ("web:2", "three")
