@@ -416,6 +416,8 @@ class ServiceRollout:
             return f"{self.name} was not changed: {stands}"
         if self.step.before is None:
             return f"{self.name} is new, so there is nothing to roll back to: {stands}"
+        if is_restoring(self._view, service):
+            return f"{self.name} continues its update as soon as this version starts: {stands}"
         paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
         return f"{self.name} was not rolled back{paused}: {stands}"
 
@@ -454,6 +456,7 @@ def _may_roll_back(view: View, service: Service) -> bool:
     """Whether to roll back now. A service that had no tasks has no update that would do it."""
     if (
         is_job(service.spec)
+        or is_restoring(view, service)
         or update_rule(service.spec).failure_action is not FailureAction.ROLLBACK
     ):
         return False

@@ -9,10 +9,12 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import last_change_of
+from manager.orchestration.orchestrator.fallback import has_working_spec
 from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, is_finished
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of
 from manager.serving import is_deployed_app, is_on_down_node
 from manager.view import View, is_stopped
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID
@@ -32,15 +34,18 @@ _RESUMED = {
 def is_restoring(view: View, service: Service) -> bool:
     """Whether an app's service is on its way back to the last spec that worked.
 
-    An automatic rollback clears the previous spec. It becomes an update if a command, such as
-    `shoal rollback`, sends the same spec again.
+    That can be an update too, as after `shoal rollback`. The updater's own rollback clears the
+    previous spec, which identifies it also in an app without a ledger.
     """
     status = service.update_status
     if status is None or status.state not in (*_RESUMED, *_RESUMED.values()):
         return False
     if status.state in _RESUMED and BY_FAILURE not in status.message:
         return False
-    is_way_back = service.previous_spec is None or rolls_back(service)
+    is_restart = is_same_spec(service.previous_spec, service.spec) and not rolls_back(service)
+    is_way_back = service.previous_spec is None or (
+        has_working_spec(view, service) and not is_restart
+    )
     return is_way_back and is_deployed_app(view, app_of(service.spec.labels))
 
 

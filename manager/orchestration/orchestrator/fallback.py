@@ -16,6 +16,15 @@ def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
     return earlier_working_spec(view, service) or service.previous_spec
 
 
+def has_working_spec(view: View, service: Service) -> bool:
+    """Whether the service's present spec is the last one that worked."""
+    name, app = service.spec.name, app_of(service.spec.labels)
+    ledger = view.keyed(AppLedger, app)
+    number = ledger.working.get(name, 0) if ledger is not None else 0
+    version = view.keyed(AppVersion, f"{app}/{number}")
+    return version is not None and is_same_spec(version.services.get(name), service.spec)
+
+
 def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:
     """Return the last spec that worked, unless it is the present one or is not known."""
     spec, previous, app = service.spec, service.previous_spec, app_of(service.spec.labels)

@@ -399,8 +399,11 @@ class _Step:
         why = f"{BY_FAILURE} {task}"
         if self._rule.failure_action is FailureAction.CONTINUE:
             return None
+        resumes = RESUMES if is_restoring(self._make.view, self._service) else ""
+        if resumes and not self._rollback:
+            message = f"update paused {why}{resumes}"
+            return self._with_status(UpdateState.PAUSED, message, self._progress)
         if self._rollback:
-            resumes = RESUMES if is_restoring(self._make.view, self._service) else ""
             message = f"rollback paused {why}{resumes}"
             return self._with_status(UpdateState.ROLLBACK_PAUSED, message, self._progress)
         previous = fallback_spec(self._make.view, self._service)

@@ -6,6 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.specs.readiness import update_state
+from manager.control.services import ServiceUpdate
+from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.objects import TaskStatus
@@ -211,6 +213,46 @@ def test_pause_of_an_older_leader_ends_but_not_that_of_a_user(why, resumes):
         assert ("new" not in running(shop)) == resumes
 
     simulated(run)()
+
+
+@simulated
+async def test_rollback_of_an_unfinished_deploy_does_not_return_to_it(shop):
+    await shop.deploy(site("old"))
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(70):
+            await shop.deploy(site("slow"))
+    break_nodes(shop, FULL, count=3)
+    assert not (await shop.rollback()).succeeded
+    await assert_rollback_completes(shop)
+
+
+@simulated
+async def test_rollback_that_the_deploy_began_completes_after_the_fault(shop):
+    await shop.deploy(site("old"))
+    shop.start_fault = lambda t: FULL if image(t) == "old" else HUNG if t.slot == 3 else None
+    assert not (await shop.deploy(site("new"), timeout=10)).succeeded
+    assert update_state(shop.service("web")) is UpdateState.ROLLBACK_PAUSED
+    await assert_rollback_completes(shop)
+
+
+@simulated
+async def test_docker_rollback_pauses_as_in_swarm(shop):
+    await shop.deploy(site("old"))
+    await shop.deploy(site("new"))
+    shop.start_fault, service = lambda _: CRASH, shop.service("web")
+    request = ServiceUpdate(spec=service.spec, version=service.version, rollback="previous")
+    await shop.manager.operations.services.update(service.id, request)
+    await asyncio.sleep(10)
+    shop.start_fault = lambda _: None
+    await asyncio.sleep(100)
+    assert update_state(shop.service("web")) is UpdateState.ROLLBACK_PAUSED
+
+
+@simulated
+async def test_scaling_does_not_end_a_paused_rollback(shop):
+    await fail_rollback(shop, FULL)
+    await shop.scale(ScaleRequest(replicas={"web": 4}))
+    await assert_rollback_completes(shop, replicas=4)
 
 
 @simulated
