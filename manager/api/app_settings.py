@@ -1,7 +1,5 @@
 """Lists an app's variables and secrets: HTTP handlers over `manager.apps`."""
 
-import asyncio
-
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -11,7 +9,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.app_settings import SettingsList
-from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.settings import AppSettings, check_not_withheld
 from shoal.model.errors import NotFound
 from shoal.model.formats.wording import did_you_mean
 
@@ -35,6 +33,7 @@ class SettingsHandlers:
                 raise NotFound(
                     f"app {app} has no such variable" + (f": {hint}" if hint else "")
                 )
+            check_not_withheld(chosen[0].value or "", [name])
             found = replace(found, variables=chosen)
         if found.variables:
             await self._backend.operations.writer.record(
@@ -49,5 +48,5 @@ class SettingsHandlers:
         await import_in_thread("manager.apps.commands.settings_requests")
         from manager.apps.commands.settings_requests import SettingsRequests
 
-        listing = await SettingsRequests(operations, self._backend.clock, app).listing()
-        return await asyncio.to_thread(listing.all, with_values=with_values)
+        requests = SettingsRequests(operations, self._backend.clock, app)
+        return await requests.listed(with_values=with_values)

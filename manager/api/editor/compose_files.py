@@ -23,6 +23,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.masked_specs import has_driver_options, masked_spec
 from manager.apps.files.value_masks import ValueMasks
 from manager.apps.intents.kinds import Edit, Rollback
+from manager.apps.files.withheld import withheld_variables
 from manager.apps.plan.preview import difference, ingress_notices, preview
 from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import missing_app, stored_versions
@@ -247,8 +248,16 @@ class SourceHandlers:
     ) -> EditorSettings:
         if not app:
             return EditorSettings()
-        return await asyncio.to_thread(
+        found = await asyncio.to_thread(
             editor_settings, copy, self._operations.sealer, app, kept
+        )
+        withheld = (await withheld_variables(self._operations, app)).values
+        stored = {n: value for n, value in found.variables.stored.items() if n not in withheld}
+        values = {**found.applied.values, **dict.fromkeys(withheld)}
+        return replace(
+            found,
+            variables=replace(found.variables, stored=stored),
+            applied=replace(found.applied, values=values),
         )
 
     async def _masks(self, app: str) -> ValueMasks:

@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.commands.request_values import check_stored_values, with_stored_values
 from manager.apps.commands.scale import ScaleWatch
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.intents.deploy import deploy_intent, origin_of, with_reseeded_services
@@ -116,7 +117,8 @@ class Deployer:
         intent = with_reseeded_services(self._memory, intent)
         specs = [service.spec for service in intent.app.services.values()]
         warnings = await StartChecks(self._memory, self._ask_agent).port_warnings(specs)
-        warned = replace(intent.app, notices=(*intent.app.notices, *warnings))
+        of_values = await check_stored_values(self._operations, app, request, specs)
+        warned = replace(intent.app, notices=(*intent.app.notices, *warnings, *of_values))
         return replace(
             intent, app=warned, credentials=credentials_of(warned, request.credentials)
         )
@@ -130,6 +132,7 @@ class Deployer:
         self, app: str, request: DeployRequest
     ) -> tuple[DeployRequest, ServiceSource]:
         await self._operations.barrier.wait()
+        request = await with_stored_values(self._operations, app, request)
         names = read_settings(self._memory, self._operations.sealer, app).secret_names
         project = DeployedProject(request.written, request.variables)
         document = with_stored_secrets(request.document, app, names)

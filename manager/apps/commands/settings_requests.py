@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.intents.kinds import ChangeValues, StoreChange
+from manager.apps.files.withheld import withheld_variables
 from manager.apps.intents.settings import SettingsChanges, imported_variables
 from manager.apps.records.settings import VARIABLE, SettingKey, read_settings
 from manager.apps.status.settings import Reach, SettingsListing
@@ -17,10 +18,10 @@ from manager.control.operations import Operations
 from manager.store.draft import Draft
 from manager.store.tables import tables_of
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import caller_is_limited, current_caller
+from shoal.common.engine_http.callers import caller_apps, caller_is_limited, current_caller
 from shoal.model.access.privileges import refuse
-from shoal.model.api.app_settings import SecretsChange, VariablesChange
-from shoal.model.apps.settings import check_app_name
+from shoal.model.api.app_settings import SecretsChange, SettingsList, VariablesChange
+from shoal.model.apps.settings import check_app_name, label_notice, withheld_value
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import Conflict
 from shoal.model.formats.wording import first_names
@@ -72,9 +73,25 @@ class SettingsRequests:
 
         return await asyncio.to_thread(build)
 
+    async def listed(self, *, with_values: bool) -> SettingsList:
+        """Return the settings, with a stand-in for each value that the caller may not read."""
+        found = await asyncio.to_thread((await self.listing()).all, with_values=with_values)
+        if not with_values:
+            return found
+        withheld = (await withheld_variables(self._operations, self._app)).values
+        variables = (
+            replace(setting, value=withheld_value(setting.name))
+            if setting.name in withheld
+            else setting
+            for setting in found.variables
+        )
+        return replace(found, variables=tuple(variables))
+
     async def of_variables(self, request: VariablesChange) -> CheckedChange:
         await self._operations.barrier.wait()
         stored = read_settings(self._view, self._operations.sealer, self._app).values
+        for name in (await withheld_variables(self._operations, self._app)).values:
+            stored.pop(name, None)
         imported, skipped = await asyncio.to_thread(imported_variables, request, stored)
         request = replace(request, set={**imported, **request.set})
         change = partial(self._changes.of_variables, request)
@@ -82,7 +99,15 @@ class SettingsRequests:
         names = (*request.set, *request.unset)
         reaches = await asyncio.to_thread(lambda: {n: listing.of_variable(n) for n in names})
         await self._check_role("variable", reaches, request.services)
-        notices = [*self._variable_notices(request, reaches)]
+        if caller_is_limited() and not caller_apps():  # such a deployer changes no secret
+            values = listing.settings.values
+            for name in (name for name in names if values.get(name) != stored.get(name)):
+                secrets = (f"the secret {key}" for key in reaches[name].secrets)
+                refuse(f"the variable {name} fills", secrets)
+        notices = [
+            *self._variable_notices(request, reaches),
+            *_use_notices({name: reaches[name] for name in request.set}),
+        ]
         if skipped:
             notices.append(
                 f"not imported: {_names(skipped)}; a name needs a value, and settings of"
@@ -170,6 +195,24 @@ class SettingsRequests:
             verb = "reaches" if len(names) == 1 else "reach"
             rest = services or f"no service: {advice}"
             yield f"{_names(names)} {verb} {rest}"
+
+
+def _use_notices(reaches: Mapping[str, Reach]) -> Iterator[str]:
+    for name, reach in reaches.items():
+        yield from (label_notice(name, key) for key in reach.in_labels)
+        for key, entries in reach.flat.items():
+            if entries:
+                yield (
+                    f"service {key} still has the old value of {name} in {_names(entries)}: run"
+                    " `shoal deploy` to read .env and env_file again"
+                )
+    if unsure := [
+        n for n, reach in reaches.items() if reach.flat and not any(reach.flat.values())
+    ]:
+        yield (
+            "if a `shoal` command before 0.3 deployed this app, and .env or an env_file builds"
+            f" other entries from {_names(unsure)}, run `shoal deploy` to update them"
+        )
 
 
 def _names(names: Sequence[str]) -> str:

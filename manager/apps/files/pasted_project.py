@@ -94,6 +94,10 @@ def read_pasted(
     )
 
 
+def is_pasted(written: WrittenProject) -> bool:
+    return written.directory == _DIRECTORY
+
+
 def _with_networks(service: Mapping[str, Any]) -> dict[str, Any]:
     """Add the default network, which the editor's reader leaves out."""
     return with_defaults({k: v for k, v in service.items() if k != "networks" or v is not None})

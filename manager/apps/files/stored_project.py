@@ -1,7 +1,8 @@
 """Reads a deployed project again with other values for its variables. Pure."""
 
+import copy
 from collections import ChainMap
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -9,20 +10,25 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.files.edits import Converted, converted
-from manager.apps.records.service_source import Applied
+from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.volumes.folder_sources import deployed_sources, with_relative_sources
 from shoal.common.compose.stored_secrets import with_stored_secrets
-from shoal.common.compose.without_folder import KeptReader
+from shoal.common.compose.without_folder import KeptReader, definitions
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
 from shoal.model.apps.versions import app_of
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import KeyPath, errors_at
+from shoal.model.errors import InvalidArgument
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.template import Context, as_literal, expand
 
 FOLDER_KEYS = ("build", "develop", "env_file", "extends", "label_file", "profiles", "volumes")
 """Service keys that choose files or data. New values reach them only with a deploy."""
 FOLDER_SECTIONS = ("include", "volumes")
+_STORED_BRACES = "\ufdd0"
+"""A Unicode noncharacter that stands for the `{{` of a stored value."""
 
 
 class _Interpolator(Interpolator):
@@ -95,6 +101,44 @@ def _variables(
     return found
 
 
+def with_literal_values(document: Mapping[str, Any], source: ServiceSource) -> dict[str, Any]:
+    """Escape the `{{` that stored values have put into the environments of a loaded project.
+
+    The files are read again with those braces marked, to tell them from the project's own.
+    """
+    project, values = source.project, source.applied.values
+    marks = {
+        name: value.replace("{{", _STORED_BRACES)
+        for name in (*project.variables.stored, *values)
+        if source.is_stored(name) and "{{" in (value := source.value(name) or "")
+    }
+    if not marks or project.written is None:
+        return dict(document)
+    marked = SettingsReader(project.written, project.variables, {**values, **marks}).document()
+    result = copy.deepcopy(dict(document))
+    for key, service in definitions(result, "services").items():
+        if isinstance(environment := service.get("environment"), dict):
+            for name, plain, escaped in _marked_entries(marked["services"].get(key, {})):
+                if environment.get(name) == plain:
+                    environment[name] = escaped
+    return result
+
+
+def _marked_entries(service: Mapping[str, Any]) -> Iterator[tuple[str, str, str]]:
+    """Yield the name, the text and the template of each entry with a stored value's braces."""
+    context = Context(
+        service_labels={APP_LABEL: "", **service.get("deploy", {}).get("labels", {})}
+    )
+    for name, text in service.get("environment", {}).items():
+        if text and _STORED_BRACES in text:
+            escaped = text.replace(_STORED_BRACES, as_literal("{{"))
+            try:
+                expand(escaped, context)
+            except InvalidArgument:
+                continue  # the conversion escapes all braces of an invalid template
+            yield name, text.replace(_STORED_BRACES, "{{"), escaped
+
+
 def read_project(
     written: WrittenProject,
     variables: ProjectVariables,
@@ -104,6 +148,9 @@ def read_project(
     """Convert stored files for the given services, whose networks must be named."""
     reader = SettingsReader(written, variables, applied.values)
     loaded = with_stored_secrets(reader.document(), app_of(specs[0].labels), applied.secrets)
+    loaded = with_literal_values(
+        loaded, ServiceSource(DeployedProject(written, variables), applied)
+    )
     sources = deployed_sources(loaded, written.directory, specs)
     document = with_relative_sources(loaded, written.directory, sources)
     files = converted(document, written.stand_ins, specs)

@@ -26,6 +26,7 @@ from shoal.model.spec.service import ServiceSpec
 
 _TRACE = "x-shoal-references"
 _ENVIRONMENT = "environment"
+_CONCEALED = (("secrets", _ENVIRONMENT), ("secrets", "content"), ("volumes", "driver_opts"))
 
 Names = frozenset[str]
 
@@ -38,12 +39,18 @@ class Uses(Struct, frozen=True, kw_only=True):
         at_deploy: those in builds, mounts and paths, which only a deploy applies.
         other: those in any other key, and in the networks and configs that it uses.
         secrets: the keys of its secrets, each with the variable that is its content, if any.
+        in_secrets: by the key of a secret, all those that its content is built from.
+        in_labels: those in its labels, and in those of the objects that it uses.
+        concealed: those that it names only in secrets and in the options of volume drivers.
     """
 
     environment: Mapping[str, Names] = field(default_factory=dict)
     at_deploy: Names = frozenset()
     other: Names = frozenset()
     secrets: Mapping[str, str] = field(default_factory=dict)
+    in_secrets: Mapping[str, Names] = field(default_factory=dict)
+    in_labels: Names = frozenset()
+    concealed: Names = frozenset()
 
     @property
     def names(self) -> Names:
@@ -140,8 +147,16 @@ class _Tracer(SettingsReader):
         at_deploy = {name for key in late_keys for name in trace.pop(key, ())}
         other = {name for names in trace.values() for name in names}
         secrets = dict.fromkeys(_sources(service, "secrets"), "")
+        in_secrets: dict[str, Names] = {}
+        in_labels, concealed = set(trace.get("labels", ())), set[str]()
+        shown = at_deploy | self.included
         for section, name, resource in _resources(document, service):
             for place, names in resource.get(_TRACE, {}).items():
+                (concealed if (section, place) in _CONCEALED else shown).update(names)
+                if place == "labels":
+                    in_labels.update(names)
+                if section == "secrets" and (section, place) in _CONCEALED:
+                    in_secrets[name] = in_secrets.get(name, frozenset()).union(names)
                 if section == "secrets" and place == _ENVIRONMENT and name in secrets:
                     secrets[name] = next(iter(names), "")
                 elif section in FOLDER_SECTIONS or place in ("file", "content", _ENVIRONMENT):
@@ -154,6 +169,9 @@ class _Tracer(SettingsReader):
             at_deploy=self.included | at_deploy,
             other=frozenset(other),
             secrets=secrets,
+            in_secrets=in_secrets,
+            in_labels=frozenset(in_labels),
+            concealed=frozenset(concealed.difference(shown, other, *environment.values())),
         )
 
 
@@ -171,6 +189,9 @@ def _trace(section: str, entry: Mapping[str, Any]) -> dict[str, Any]:
         return trace
     entries = _entries(entry.get(_ENVIRONMENT))
     trace[_ENVIRONMENT] = {key: " ".join(_entry_names(key, value)) for key, value in entries}
+    if isinstance(deploy := entry.get("deploy"), dict):
+        in_labels = referenced_names([entry.get("labels"), deploy.get("labels")])
+        trace["labels"] = dict.fromkeys(in_labels, True)
     if isinstance(build := entry.get("build"), dict):
         bare = (key for key, value in _entries(build.get("args")) if value is None)
         trace["build"] = trace.get("build", {}) | dict.fromkeys(bare, True)
@@ -220,4 +241,7 @@ def _with_inputs(uses: Uses, project: DeployedProject) -> Uses:
         environment={key: closed(names) for key, names in uses.environment.items()},
         at_deploy=closed(uses.at_deploy) | (closed(contents) - contents),
         other=closed(uses.other),
+        in_secrets={key: closed(names) for key, names in uses.in_secrets.items()},
+        in_labels=closed(uses.in_labels),
+        concealed=closed(uses.concealed) - closed(uses.names - uses.concealed),
     )

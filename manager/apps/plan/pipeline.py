@@ -27,7 +27,12 @@ from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.planner import DeployPlan, Planner
-from manager.apps.plan.privileges import check_borders, check_privileges, sources_of_deployer
+from manager.apps.plan.privileges import (
+    check_borders,
+    check_privileges,
+    check_withheld,
+    sources_of_deployer,
+)
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.stop_notices import stop_notices
 from manager.apps.records.versions import missing_app
@@ -83,6 +88,7 @@ class Pipeline:
             sources = await sources_of_deployer(before, operations, intent.sources)
             intent = replace(intent, sources=sources)
         rendered = await asyncio.to_thread(self._render, before, intent, now)
+        await check_withheld(operations, rendered.target)
         view, target = rendered.view, await self._pinned(rendered.view, rendered.target)
         plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
         with planning(PlanContext(is_dry_run, intent.credentials)):

@@ -1,8 +1,11 @@
 """Keeps what deployers have prepared away from privileged services and from other apps."""
 
+import asyncio
+
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
+from manager.apps.files.withheld import withheld_variables
 from manager.apps.plan.planner import Action, DeployPlan
 from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
@@ -57,6 +60,13 @@ async def check_borders(operations: Operations, target: Target, plan: DeployPlan
                 await operations.writer.admit(changes)
         except PermissionDenied as error:
             raise PermissionDenied(f"{error}. It would get {setting}") from error
+
+
+async def check_withheld(operations: Operations, target: Target) -> None:
+    """Refuse to put a value that the caller may not read where the caller can read it."""
+    if (withheld := await withheld_variables(operations, target.app.name)).values:
+        specs = [service.spec for service in target.app.services.values()]
+        await asyncio.to_thread(withheld.check_unused, specs, target.sources)
 
 
 def _name_of(change: Change) -> str:

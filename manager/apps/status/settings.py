@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator
 
 from msgspec import Struct
 
+from manager.apps.files.flat_projects import stale_entries
 from manager.apps.files.uses import UseFinder
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import (
@@ -35,12 +36,19 @@ class Reach(Struct, frozen=True, kw_only=True):
         at_deploy: they name it where only a deploy applies it, and have another value there.
         own: they have a variable of this name with a value of their own, or list the secret
             themselves.
+        in_labels: they have it in a label.
+        flat: they may have entries that an old client built from it; with those that contain
+            its old value.
+        secrets: the keys of the secrets that it fills.
     """
 
     services: list[str] = []
     pending: list[str] = []
     at_deploy: list[str] = []
     own: list[str] = []
+    in_labels: list[str] = []
+    flat: dict[str, list[str]] = {}
+    secrets: list[str] = []
 
 
 class SettingsListing:
@@ -73,7 +81,7 @@ class SettingsListing:
             yield Setting(
                 name=name,
                 value=entry.value if with_values else None,
-                services=tuple(sorted({*reach.services, *entry.services})),
+                services=tuple(sorted({*reach.services, *reach.pending, *entry.services})),
                 named_services=entry.services,
                 pending=tuple(reach.pending),
                 failed=bool(reach.pending) and (kind, name) in self._failed,
@@ -99,6 +107,20 @@ class SettingsListing:
                     reach.pending.append(key)
             elif name in environment_of(spec):
                 reach.own.append(key)
+            if name in uses.in_labels:
+                reach.in_labels.append(key)
+            reach.secrets.extend(
+                secret
+                for secret, names in uses.in_secrets.items()
+                if name in names and secret not in self.settings.secret_names
+            )
+            if (
+                value is not None
+                and (stale := stale_entries(source, uses, name, value)) is not None
+            ):
+                reach.flat[key] = stale
+                if stale and key not in reach.pending:
+                    reach.pending.append(key)
         return reach
 
     def _has_value(

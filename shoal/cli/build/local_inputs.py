@@ -7,6 +7,7 @@ from shoal.cli.build.solve_request import CONTEXT, DOCKERFILE, directory_name, d
 from shoal.cli.compose.local_files import read_file
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import is_remote
+from shoal.model.apps.settings import check_not_withheld
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
 
@@ -66,6 +67,7 @@ def read_secrets(settings: BuildSettings, project: Project) -> dict[str, bytes]:
         if "file" in defined:
             content = read_file(project.directory / defined["file"], defined["file"])
         else:
+            check_not_withheld(defined["content"], project.variables.stored)
             content = defined["content"].encode(errors="surrogateescape")
         found[secret.get("target") or secret["source"]] = content
     return found

@@ -23,7 +23,8 @@ class Setting(FullJSON, frozen=True, kw_only=True):
     """A variable or a secret of an app.
 
     Attributes:
-        value: of a variable, if it was asked for. A secret's value is never returned.
+        value: of a variable, if it was asked for. A secret's value is never returned. A
+            deployer gets `withheld_value` for one that only admins may read.
         services: the services that it reaches, because they name it or are `named_services`.
         named_services: the services that a change has named.
         pending: the services that do not run with the stored value yet.

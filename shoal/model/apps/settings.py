@@ -1,12 +1,12 @@
 """The stored records of an app's variables and secrets, and the rules for their names. Pure."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec import field
 
 from shoal.model.apps.names import object_name
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, PermissionDenied
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.objects import KeyedObject
 
@@ -53,12 +53,14 @@ class ProjectVariables(SwarmJSON, frozen=True, kw_only=True):
         derived: the entries of `.env` that refer to other variables, uninterpolated, in order.
         env_files: the same for each `env_file`. None stands for a name without a value.
         inputs: the values of the variables that those entries refer to.
+        is_complete: set by the manager if the client sends these fields; 0.2 does not.
     """
 
     stored: Mapping[str, str] = field(default_factory=dict)
     derived: Mapping[str, str] = field(default_factory=dict)
     env_files: Mapping[str, Mapping[str, str | None]] = field(default_factory=dict)
     inputs: Mapping[str, str] = field(default_factory=dict)
+    is_complete: bool = False
 
 
 def secret_name(app: str, key: str) -> str:
@@ -113,6 +115,29 @@ def check_secret_key(key: str) -> None:
             "a secret's name has up to 64 letters, digits and _ . -, and does not start with"
             " . or -"
         )
+
+
+def withheld_value(name: str) -> str:
+    """Return the stand-in for a value that the caller may not read."""
+    return f"withheld.{name}.admins-only"
+
+
+def withheld_error(name: str) -> PermissionDenied:
+    return PermissionDenied(
+        f"the variable {name} fills a secret or a volume option of a privileged service, so"
+        " only admins may read it or use it elsewhere"
+    )
+
+
+def check_not_withheld(text: str, names: Iterable[str]) -> None:
+    """Refuse a text that has the stand-in of one of these variables."""
+    for name in names:
+        if withheld_value(name) in text:
+            raise withheld_error(name)
+
+
+def label_notice(name: str, service: str) -> str:
+    return f"{name} is in a label of service {service}, which viewers can read"
 
 
 def without_values(error: InvalidArgument, values: Mapping[str, str]) -> InvalidArgument:

@@ -39,7 +39,7 @@ class SettingsApp:
         self.notices = ""
 
     async def load(self, files: Mapping[str, str], shell=None) -> Project:
-        settings = (await self._requests().listing()).all(with_values=True)
+        settings = await self._requests().listed(with_values=True)
         return _loaded(files, shell or {}, settings)
 
     async def deploy(
@@ -94,7 +94,7 @@ class SettingsApp:
         return events[-1].verdict
 
     async def listed(self) -> dict[str, Setting]:
-        found = (await self._requests().listing()).all(with_values=True)
+        found = await self._requests().listed(with_values=True)
         return {setting.name: setting for setting in (*found.variables, *found.secrets)}
 
     def container(self, service: str):

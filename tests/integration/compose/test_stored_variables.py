@@ -13,6 +13,7 @@ from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.template import Context, expand
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP, project
 
@@ -424,3 +425,35 @@ async def test_records_follow_the_history_and_go_with_the_app(app: SettingsApp):
     assert "1 stored variable" in (await app.cluster.remover.remove()).objects
     assert not app.cluster.memory.all_keyed(VersionSources)
     assert not await app.listed()
+
+
+@with_app
+async def test_stored_value_is_no_template_but_the_project_s_text_is(app: SettingsApp):
+    text = """\
+services:
+  web:
+    image: web
+    env_file: file.env
+    environment:
+      KEY:
+      OWN: "{{.Task.Slot}}"
+      OF_PROJECT: ${SLOT}
+      MIXED: "{{.Task.Slot}} ${KEY}"
+      FOREIGN: "{{x}} ${KEY}"
+      DERIVED: ${DERIVED}
+"""
+    files = {".env": "SLOT={{.Task.Slot}}\nDERIVED=<${KEY}>", "file.env": "FILE=${KEY}"}
+    await app.set(KEY="{{.Task.Slot}}")
+    await app.deploy(text, files)
+    for value in ("{{.Task.Slot}}", "env='{{index .env 0}}'", '{{"a"}}', "{{{", "plain"):
+        await app.set(KEY=value)
+        assert {name: expand(entry, Context()) for name, entry in app.env("web").items()} == {
+            "KEY": value,
+            "FILE": value,
+            "OWN": "1",
+            "OF_PROJECT": "1",
+            "MIXED": f"1 {value}",
+            "FOREIGN": "{{x}} " + value,
+            "DERIVED": f"<{value}>",
+        }
+        assert not (await app.deploy(text, files)).changed

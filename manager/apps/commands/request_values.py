@@ -1,0 +1,79 @@
+"""Completes and checks a client's use of the app's stored variables in a deploy request."""
+
+import asyncio
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
+
+from manager.apps.files.flat_projects import check_keeps_stored_values
+from manager.apps.files.pasted_project import is_pasted
+from manager.apps.files.stored_project import with_literal_values
+from manager.apps.files.uses import UseFinder
+from manager.apps.files.withheld import check_no_stand_ins, withheld_variables
+from manager.apps.records.history_store import read_history
+from manager.apps.records.service_source import DeployedProject, ServiceSource
+from manager.apps.records.settings import read_settings
+from manager.apps.records.source_history import SourceHistory
+from manager.control.operations import Operations
+from shoal.model.api.apps import DeployRequest
+from shoal.model.apps.settings import ProjectVariables, label_notice
+from shoal.model.apps.versions import short_name
+from shoal.model.spec.service import ServiceSpec
+
+_OLD_CLIENT = (
+    "warning: a `shoal` command before 0.3 does not use the values of `shoal env set` in"
+    " builds, mounts, and entries of .env or env_file that refer to them: upgrade the command"
+)
+
+
+async def with_stored_values(
+    operations: Operations, app: str, request: DeployRequest
+) -> DeployRequest:
+    """Return the request with withheld values, and with stored ones as plain text."""
+    if request.origin is not None or (request.written and is_pasted(request.written)):
+        request = replace(request, variables=replace(request.variables, is_complete=True))
+    if not request.variables.stored:
+        return request
+    withheld = await withheld_variables(operations, app)
+
+    def complete() -> DeployRequest:
+        document = with_literal_values(request.document, _source(request))
+        whole = withheld.restored(app, replace(request, document=document))
+        check_no_stand_ins(whole)
+        return whole
+
+    return await asyncio.to_thread(complete)
+
+
+async def check_stored_values(
+    operations: Operations, app: str, request: DeployRequest, specs: Iterable[ServiceSpec]
+) -> list[str]:
+    """Return the notices about stored values; raise if the deploy would undo one."""
+    view, sealer = operations.memory, operations.sealer
+    if not (values := read_settings(view, sealer, app).values) or request.written is None:
+        return []
+    running = SourceHistory(view, sealer, read_history(view, app)).running()
+    notices = await asyncio.to_thread(
+        lambda: [*_label_notices(_source(request), specs, running, values)]
+    )
+    if request.variables == ProjectVariables():
+        check_keeps_stored_values(request.written, running.values(), values)
+        notices.append(_OLD_CLIENT)
+    return notices
+
+
+def _source(request: DeployRequest) -> ServiceSource:
+    return ServiceSource(DeployedProject(request.written, request.variables))
+
+
+def _label_notices(
+    source: ServiceSource,
+    specs: Iterable[ServiceSpec],
+    running: Mapping[str, ServiceSource],
+    values: Mapping[str, str],
+) -> Iterator[str]:
+    finder = UseFinder()
+    for spec in specs:
+        if names := finder.of(source, spec).in_labels.intersection(values):
+            known = finder.of(running.get(spec.name, ServiceSource()), spec).in_labels
+            yield from (label_notice(name, short_name(spec)) for name in sorted(names - known))
