@@ -214,6 +214,7 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.SERVICE_PREVIEW: _SOURCE,
     shoal_routes.SERVICE_SAVE_SOURCE: _SOURCE,
     shoal_routes.SERVICE_CHANGE: Example(body={"Replicas": 1}),
+    shoal_routes.SERVICE_SET_SPEC: Example(body=SERVICE),
     shoal_routes.SERVICE_SET_SECRET: Example(body={"Name": "a", "Value": "b"}),
     shoal_routes.NODE_SET_AVAILABILITY: Example(body={"Availability": "active"}),
     shoal_routes.LOG_SEARCH: Example(given={"service": "nosuch"}),

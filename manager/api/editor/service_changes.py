@@ -1,23 +1,27 @@
-"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.commands.single_changes`."""
+"""`/shoal/v1/services/ID/VERB`: HTTP handlers over `manager.apps.commands`."""
 
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from aiohttp import web
 
+from manager.agents import agent_http
 from manager.api.backend import Backend
-from manager.apps.commands.single_changes import Decide, SingleChanges
-from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.fixes import Fixes
+from manager.apps.commands.single_changes import Decide, SingleChanges, owning_app
 from manager.apps.specs.service_risks import service_risks
 from manager.control.lookup import find_service
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.services import SecretChange, ServiceChange
-from shoal.model.changes import Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
-from shoal.model.ids import ServiceID
+from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
+
+_InApp = Callable[[Fixes], Awaitable[None]]
 
 
 class ChangeHandlers:
@@ -27,27 +31,38 @@ class ChangeHandlers:
         self._operations = backend.operations
         self._clock = backend.clock
         self._changes = SingleChanges(backend.operations, backend.clock)
+        ask_agent = partial(agent_http.get, backend.agents)
+        self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
 
     @handles(shoal_routes.SERVICE_PAUSE)
     async def pause(self, call: Call) -> web.StreamResponse:
-        return await self._write(call, self._changes.pause, "paused")
+        for service in await self._named(call):
+            await self._changes.write(service, self._changes.pause, "paused")
+        return call.empty(204)
 
     @handles(shoal_routes.SERVICE_RESUME)
     async def resume(self, call: Call) -> web.StreamResponse:
-        return await self._write(call, self._changes.resume, "resumed")
+        return await self._write(call, self._changes.resume, "resumed", Fixes.resume)
 
     @handles(shoal_routes.SERVICE_ROLLBACK)
     async def rollback(self, call: Call) -> web.StreamResponse:
-        return await self._write(call, self._changes.rollback, "rolled back")
+        return await self._write(call, self._changes.rollback, "rolled back", Fixes.roll_back)
 
     @handles(shoal_routes.SERVICE_RESTART)
     async def restart(self, call: Call) -> web.StreamResponse:
-        return await self._write(call, self._changes.restart, "restarted")
+        return await self._write(call, self._changes.restart, "restarted", Fixes.restart)
 
     @handles(shoal_routes.SERVICE_CHANGE)
     async def change(self, call: Call) -> web.StreamResponse:
-        change = partial(self._changes.change, await call.body(ServiceChange))
-        return await self._write(call, change, "updated")
+        wanted = await call.body(ServiceChange)
+        change = partial(self._changes.change, wanted)
+        return await self._write(call, change, "updated", lambda app: app.change(wanted))
+
+    @handles(shoal_routes.SERVICE_SET_SPEC)
+    async def spec(self, call: Call) -> web.StreamResponse:
+        spec = await call.body(ServiceSpec)
+        change = partial(self._changes.replace_spec, spec, call.number("base", 0))
+        return await self._write(call, change, "updated", lambda app: app.edit(change))
 
     @handles(shoal_routes.SERVICE_RISKS)
     async def risks(self, call: Call) -> web.StreamResponse:
@@ -62,26 +77,53 @@ class ChangeHandlers:
 
     @handles(shoal_routes.SERVICE_SET_SECRET)
     async def secret(self, call: Call) -> web.StreamResponse:
-        wanted = await call.body(SecretChange)
-        await self._operations.barrier.wait()
-        service = find_service(self._operations.memory, call.parts["id"])
-        change = await self._changes.create_successor(wanted, service)
-        return await self._write(call, change, "given a new secret")
-
-    async def _write(self, call: Call, change: Decide, done: str) -> web.StreamResponse:
-        view = self._operations.memory
-
-        def decide(identity: ServiceID) -> tuple[Group, tuple[ServiceSpec, ServiceSpec]]:
-            service = find_service(view, identity)
-            changed = change(service)
-            group = Group((Update(changed),), f"service {service.spec.name} {done}")
-            return group, (service.spec, changed.spec)
-
-        await self._operations.barrier.wait()
-        named = (find_service(view, name) for name in (call.parts["id"], *call.texts("also")))
-        versions = VersionRecorder(self._operations, self._clock)
-        for service in {found.id: found for found in named}.values():
-            await versions.before_write(service.spec)
-            before, after = await self._operations.writer.write(partial(decide, service.id))
-            await versions.after_update(before, after)
+        wanted, services = await call.body(SecretChange), await self._named(call)
+        self._changes.mounted_secret(wanted.name, services[0])
+        groups, left = self._by_app(services), list[Service]()
+        left += groups.pop("", ())
+        for group in groups.values():
+            app = self._fixes(call, group)
+            if key := app.stored_secret(wanted.name):
+                await app.set_secret(key, wanted.value)
+            else:
+                app.check_may_edit()  # before a secret is created for it
+                left += group
+        if left:
+            change = await self._changes.create_successor(wanted, services[0])
+            await self._apply(
+                call, left, change, "given a new secret", lambda a: a.edit(change)
+            )
         return call.empty(204)
+
+    async def _named(self, call: Call) -> list[Service]:
+        await self._operations.barrier.wait()
+        view = self._operations.memory
+        named = (find_service(view, name) for name in (call.parts["id"], *call.texts("also")))
+        return list({found.id: found for found in named}.values())
+
+    def _by_app(self, services: Sequence[Service]) -> dict[str, list[Service]]:
+        groups: dict[str, list[Service]] = {}
+        for service in services:
+            groups.setdefault(owning_app(self._operations.memory, service), []).append(service)
+        return groups
+
+    def _fixes(self, call: Call, services: Sequence[Service]) -> Fixes:
+        force = call.flag("force")
+        return Fixes(self._operations, self._clock, self._deployer, services, force=force)
+
+    async def _write(
+        self, call: Call, change: Decide, done: str, in_app: _InApp
+    ) -> web.StreamResponse:
+        await self._apply(call, await self._named(call), change, done, in_app)
+        return call.empty(204)
+
+    async def _apply(
+        self, call: Call, services: Sequence[Service], change: Decide, done: str, in_app: _InApp
+    ) -> None:
+        """Run `in_app` once for each app, and then write `change` for services of no app."""
+        groups = self._by_app(services)
+        standalone = groups.pop("", ())
+        for group in groups.values():
+            await in_app(self._fixes(call, group))
+        for service in standalone:
+            await self._changes.write(service, change, done)

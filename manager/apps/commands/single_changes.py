@@ -4,15 +4,20 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from manager.apps.records.app_records import AppRecords
 from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.apps.specs.service_specs import with_force_update, without_platforms
 from manager.apps.specs.spec_entries import container_of, with_container
 from manager.control.credentials import seal_registry_auth
+from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.services import SecretChange, ServiceChange, successor_name
+from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.manual import scaled_by_hand
+from shoal.model.changes import Group, Update
 from shoal.model.defaults import Mode, endpoint_of, image_registry, is_job, mode_of
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import parse_reference
@@ -20,7 +25,7 @@ from shoal.model.formats.numbers import parse_integer_in_range
 from shoal.model.formats.registry_auth import RegistryAuth, encode_auth
 from shoal.model.formats.units import parse_size
 from shoal.model.ids import SecretID
-from shoal.model.objects import Service
+from shoal.model.objects import Secret, Service
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Limit, ResourceRequirements, Resources
@@ -30,12 +35,38 @@ from shoal.model.states import UpdateState
 Decide = Callable[[Service], Service]
 
 
+def owning_app(view: View, service: Service) -> str:
+    """Return the app whose versions have this service, or ""."""
+    app = app_of(service.spec.labels)
+    return app if app and any(one.id == service.id for one in view.services_of_app(app)) else ""
+
+
 class SingleChanges:
     """Service changes; each method returns the updated service or raises an error."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
         self._clock = clock
+
+    async def write(self, service: Service, change: Decide, done: str) -> None:
+        """Store a change directly. Of an app's service it may change only the update status."""
+        view = self._operations.memory
+
+        def decide() -> tuple[Group, None]:
+            present = find_service(view, service.id)
+            changed = change(present)
+            if changed.spec != present.spec and (owner := owning_app(view, present)):
+                raise Conflict(f"service {present.spec.name} belongs to app {owner} now")
+            return Group((Update(changed),), f"service {present.spec.name} {done}"), None
+
+        if app := owning_app(view, service):
+            await AppRecords(self._operations, self._clock, app).catch_up()
+        await self._operations.writer.write(decide)
+
+    def replace_spec(self, spec: ServiceSpec, spec_version: int, service: Service) -> Service:
+        if service.spec_version != spec_version:
+            raise Conflict("another user has changed this since you opened it; reload it")
+        return self._updated(service, spec)
 
     def pause(self, service: Service) -> Service:
         """Pause a rollout, as the updater does after a failure."""
@@ -82,19 +113,24 @@ class SingleChanges:
             spec = _forced(spec)
         return replace(self._updated(service, spec), registry_auth=sealed)
 
+    def mounted_secret(self, name: str, service: Service) -> Secret:
+        view = self._operations.memory
+        ids = {
+            reference.secret_name: SecretID(reference.secret_id)
+            for reference in container_of(service.spec).secrets
+        }
+        if name not in ids or (old := view.secret(ids[name])) is None:
+            has = ", ".join(ids) or "none"
+            raise NotFound(f"{service.spec.name} has no secret {name}; it has {has}")
+        return old
+
     async def create_successor(self, wanted: SecretChange, service: Service) -> Decide:
         """Create a secret with the new value; return a function that switches to it.
 
         The old secret is kept for other services and for rollbacks.
         """
         view = self._operations.memory
-        ids = {
-            reference.secret_name: SecretID(reference.secret_id)
-            for reference in container_of(service.spec).secrets
-        }
-        if wanted.name not in ids or (old := view.secret(ids[wanted.name])) is None:
-            has = ", ".join(ids) or "none"
-            raise NotFound(f"{service.spec.name} has no secret {wanted.name}; it has {has}")
+        old = self.mounted_secret(wanted.name, service)
         payload = PayloadSpec(
             name=successor_name(old.name, {secret.name for secret in view.secrets()}),
             labels=old.labels,

@@ -72,6 +72,21 @@ class Edit(_Request, frozen=True, kw_only=True):
     removed: tuple[str, ...] = ()
 
 
+class Fix(Edit, frozen=True, kw_only=True):
+    """An edit of single services. It waits for no dependency, and keeps the stored ones.
+
+    Attributes:
+        based_on: the running specs that it was made from.
+        forced: services whose tasks are replaced even if unchanged.
+        ends_deploy: the user accepts that it ends a deploy with services left to write.
+    """
+
+    based_on: Mapping[str, ServiceSpec]
+    forced: tuple[str, ...] = ()
+    ends_deploy: bool = False
+    is_rollback: bool = False
+
+
 class Rollback(_Request, frozen=True, kw_only=True):
     """The release of an earlier version. `is_default`: the user gave no number."""
 

@@ -22,7 +22,7 @@ from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import with_settings_changed
-from manager.apps.records.versions import running_rollout
+from manager.apps.records.versions import running_rollout, unwritten_services
 from manager.apps.state.app_state import AppState, ServiceRelease
 from manager.apps.state.settings import Running
 from manager.store.draft import Draft
@@ -34,7 +34,7 @@ from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.autoscaling.manual import scaled_by_hand, with_autoscaling_resumed
 from shoal.model.changes import Change
 from shoal.model.errors import Conflict
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 
 _OLD_DEPLOY_PATIENCE = timedelta(minutes=10)
@@ -123,13 +123,7 @@ def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
     if rollout is None or rollout.app_version != last.number:
         _check_no_old_deploy(view, history, last, now)
         return live
-    unwritten = {
-        name
-        for name, step in rollout.services.items()
-        if step.action != "keep" and step.now.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD)
-        if (service := view.service_named(name)) is None
-        or service.spec_version == step.spec_version
-    }
+    unwritten = unwritten_services(view, rollout)
     if rollout.is_of_settings:
         return {name: last.services[name] if name in unwritten else live[name] for name in live}
     if unwritten or not are_same_specs(last.services, live):

@@ -12,11 +12,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.intents.fix import check_fix
 from manager.apps.intents.kinds import (
     ChangeDomains,
     ChangeValues,
     Deploy,
     Edit,
+    Fix,
     Intent,
     Rollback,
     Scale,
@@ -106,6 +108,8 @@ class Pipeline:
         history = judged_history(view, sealer, intent.app.name, now)
         if not (history.live or isinstance(intent, Deploy | Rollback)):
             raise missing_app(view, history.app)
+        if isinstance(intent, Fix):
+            check_fix(view, intent)
         changes: Sequence[Change] = ()
         specs = history.live
         if isinstance(intent, ChangeValues | ChangeDomains):

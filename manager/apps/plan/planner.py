@@ -374,7 +374,7 @@ class Planner:
         if is_sidecar(spec) and not readiness_of(self._view, before).completed:
             followed -= set(owner_names(spec))  # running tasks follow their owners anyway
         if (
-            (self._target.deploy and spec.name in self._target.deploy.forced)
+            spec.name in self._target.forced
             or any(map(self._gets_new_tasks, followed))
             or (not job_schedule(spec) and readiness_of(self._view, before).given_up)
         ):

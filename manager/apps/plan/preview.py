@@ -1,4 +1,4 @@
-"""Previews the effect of a new service spec, and the Engine API request that applies it."""
+"""Previews the effect of a new service spec, and the request that applies it."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
@@ -17,8 +17,8 @@ from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.problems import Request
 from shoal.model.api.services import Preview
-from shoal.model.api.shoal_routes import SERVICE_VERIFY
-from shoal.model.apps.versions import short_name
+from shoal.model.api.shoal_routes import SERVICE_SET_SPEC, SERVICE_VERIFY
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import ClusterError, InvalidArgument
@@ -71,6 +71,8 @@ def preview(
         return Preview(difference=(), changes=(), notices=(), requests=())
     step = ServiceStep(action=Action.UPDATE, spec=after.spec, before=before)
     path = f"/services/{before.id}/update?version={before.version}"
+    if app_of(before.spec.labels):
+        path = f"{SERVICE_SET_SPEC.path(id=before.id)}?base={before.spec_version}"
     return Preview(
         difference=difference(named(today, [before.spec]), named(today, [after.spec]), masks),
         changes=service_forecast(today, [step], [Update(after)], now, ids),

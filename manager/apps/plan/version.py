@@ -9,6 +9,7 @@ from manager.apps.intents.kinds import (
     ChangeValues,
     Deploy,
     Edit,
+    Fix,
     Intent,
     Rollback,
     Scale,
@@ -96,6 +97,7 @@ class VersionPlan:
             }
             for name, service in target.intent.app.services.items()
             if not (target.deploy and name in target.deploy.reseeded)
+            if not isinstance(target.intent, Fix)
         }
         return replace(
             version,

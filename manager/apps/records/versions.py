@@ -10,7 +10,7 @@ from shoal.model.apps.versions import (
 )
 from shoal.model.errors import NotFound
 from shoal.model.ids import NetworkID
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -72,3 +72,14 @@ def missing_app(view: View, app: str) -> NotFound:
 def running_rollout(view: View, app: str) -> AppRollout | None:
     rollout = view.keyed(AppRollout, app)
     return rollout if rollout is not None and rollout.is_running else None
+
+
+def unwritten_services(view: View, rollout: AppRollout) -> set[str]:
+    """Return the services that the rollout has yet to change."""
+    return {
+        name
+        for name, step in rollout.services.items()
+        if step.action != "keep" and step.now.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD)
+        if (service := view.service_named(name)) is None
+        or service.spec_version == step.spec_version
+    }

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from msgspec import Struct, field
 
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.intents.kinds import Deploy, Intent, Rollback
+from manager.apps.intents.kinds import Deploy, Fix, Intent, Rollback
 from manager.apps.records.history import Specs
 from manager.apps.records.source_history import Sources
 
@@ -40,6 +40,11 @@ class Target(Struct, frozen=True, kw_only=True):
     def deploy(self) -> Deploy | None:
         """The intent, if the specs come from a project."""
         return self.intent if isinstance(self.intent, Deploy) else None
+
+    @property
+    def forced(self) -> tuple[str, ...]:
+        """The services whose tasks are replaced even if unchanged."""
+        return self.intent.forced if isinstance(self.intent, Deploy | Fix) else ()
 
     @property
     def restores(self) -> int:

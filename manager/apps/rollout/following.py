@@ -79,6 +79,11 @@ class Follower:
         self.has_work = True
 
     @property
+    def rollout(self) -> AppRollout | None:
+        """The record, as it was last read."""
+        return self._seen
+
+    @property
     def names(self) -> list[str]:
         """The keys of the services that the rollout writes or watches."""
         return [step.key for step in self._steps().values()]

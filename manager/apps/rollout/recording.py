@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.intents.kinds import ChangeDomains, ChangeValues
+from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
@@ -60,7 +60,7 @@ def new_rollout(
         canary=intent.canary,
         starts=not target.amends,
         stopped=tuple(sorted(s.spec.name for s in services if is_stopped(view, s))),
-        is_rollback=bool(target.restores),
+        is_rollback=intent.is_rollback if isinstance(intent, Fix) else bool(target.restores),
         is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),
         changed=plan.version.state is VersionState.UNFINISHED
         or any(step.changes for step in plan.objects)

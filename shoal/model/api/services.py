@@ -6,6 +6,7 @@ POST /shoal/v1/services/ID/rollback
 POST /shoal/v1/services/ID/restart
 POST /shoal/v1/services/ID/change      ServiceChange
 POST /shoal/v1/services/ID/secret      SecretChange
+POST /shoal/v1/services/ID/spec?base=N ServiceSpec; N is the spec version that it replaces
 GET  /shoal/v1/services/ID/risks?replicas=N    a list of RiskyChange for scaling it
 GET  /shoal/v1/services/ID/source      Source; `?version=previous` for the spec before
 POST /shoal/v1/services/ID/preview     Source -> Preview; changes nothing
@@ -22,6 +23,8 @@ GET  /shoal/v1/apps/APP/versions/N/preview    the Preview of a rollback
 The first six routes need no object version, and also apply to each service in `?also=`. A
 source is the app's stored Compose files, or with `?generated=1` a file generated from the
 specs. `edit` includes `verify`; both take `?timeout=SECONDS`, like `shoal deploy`.
+
+A one-step change that would end an app's deploy or canary gets status 409 without `?force=1`.
 """
 
 import re

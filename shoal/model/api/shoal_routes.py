@@ -147,6 +147,9 @@ SERVICE_RESTART = Route(
 SERVICE_CHANGE = Route(
     "POST", "/shoal/v1/services/{id}/change", DEPLOYER, feature="editor", scope=Scope.SERVICE
 )
+SERVICE_SET_SPEC = Route(
+    "POST", "/shoal/v1/services/{id}/spec", DEPLOYER, feature="editor", scope=Scope.SERVICE
+)
 SERVICE_SET_SECRET = Route("POST", "/shoal/v1/services/{id}/secret", ADMIN, feature="editor")
 
 # Nodes

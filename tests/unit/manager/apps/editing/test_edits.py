@@ -288,7 +288,7 @@ async def test_stack_preview_shows_added_and_removed_services_and_rollback(
     await create(client, "shop_cache", Labels=IN_SHOP)
     assert "db:" in (await client.get(f"{SHOP}/source?version=1"))["Text"]
     back = await client.get(f"{SHOP}/versions/1/preview")
-    assert {"-  cache:", "+  db:", "       replicas: 2"} <= set(back["Difference"])
+    assert [line for line in back["Difference"] if line[0] in "+-"] == ["-  cache:", "+  db:"]
     assert back["Requests"][0]["Body"] == {"Version": 1}
 
 

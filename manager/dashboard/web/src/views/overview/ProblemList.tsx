@@ -1,6 +1,6 @@
 // Lists problems with their causes, details and suggested fixes.
 import { useState } from "preact/hooks";
-import { call } from "@/api/client";
+import { callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import { hasRole, type Role } from "@/api/session";
 import type { Action, Problem, Request } from "@/api/wire/api.live_state";
@@ -140,7 +140,7 @@ function RemedyDialog({ action, problem, onClose }: Choice & { onClose: () => vo
   );
   if (!request) return null;
   const run = async (fields: FormData) => {
-    await call(request.Method, request.Path, { ...request.Body, ...Object.fromEntries(fields) });
+    await callAsking(request.Method, request.Path, { ...request.Body, ...Object.fromEntries(fields) });
     toast(`${Label}: done`);
   };
   return (

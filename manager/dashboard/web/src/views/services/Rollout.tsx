@@ -1,4 +1,5 @@
-import { path, post } from "@/api/client";
+import { path } from "@/api/client";
+import { callAsking } from "@/api/forcing";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { ActionButton, Ago, Card, Facts, type Tone } from "@/ui";
 
@@ -23,7 +24,7 @@ export function Rollout({ service, title, keys }: { service: ServiceRow; title: 
       needs="deployer"
       shortcut={keys ? key : undefined}
       done={`${done} ${service.Name}`}
-      run={() => post(path`/shoal/v1/services/${service.ID}/${verb}`)}
+      run={() => callAsking("POST", path`/shoal/v1/services/${service.ID}/${verb}`)}
     />
   );
   const actions = [

@@ -1,5 +1,6 @@
 import { useMemo } from "preact/hooks";
-import { path, post, remove } from "@/api/client";
+import { path, remove } from "@/api/client";
+import { callAsking } from "@/api/forcing";
 import { useLive } from "@/api/live";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { imageName, plural } from "@/format";
@@ -100,7 +101,7 @@ function Actions({ service }: { service: ServiceRow }) {
         needs="deployer"
         done={`Restarting ${Name}`}
         confirm={<p>This replaces {plural(Desired, "task")}, using the service's rolling update settings.</p>}
-        run={() => post(`${route}/restart`)}
+        run={() => callAsking("POST", `${route}/restart`)}
       />
       <ActionButton
         label="Remove"

@@ -1,6 +1,6 @@
 // A dialog that previews a change, applies it and shows its progress.
 import { useRef } from "preact/hooks";
-import { call } from "@/api/client";
+import { callAsking } from "@/api/forcing";
 import type { PlannedChange, Preview, Request } from "@/api/wire/api.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
@@ -28,7 +28,7 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
   const send = ({ Method, Path, Body }: Request, more = {}) =>
     STREAMED.test(Path)
       ? changes.send(Method, Path, { ...Body, ...more })
-      : call(Method, Path, Body).then(() => "Change submitted");
+      : callAsking(Method, Path, Body).then(() => "Change submitted");
   const apply = async (fields: FormData) => {
     let summary = "";
     try {

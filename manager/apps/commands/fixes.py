@@ -1,0 +1,213 @@
+"""The dashboard's one-step changes of an app's services, as the app's own commands.
+
+Each returns once the services are written; the stored rollout gives the verdict later.
+"""
+
+import asyncio
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from manager.apps.commands.deployer import Deployer
+from manager.apps.commands.settings_requests import SettingsRequests
+from manager.apps.commands.single_changes import Decide, SingleChanges
+from manager.apps.intents.fix import check_deploy_goes_on, fix_intent
+from manager.apps.intents.kinds import Fix
+from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.records.app_records import AppRecords
+from manager.apps.records.history import is_of_settings
+from manager.apps.records.history_store import read_history
+from manager.apps.records.settings import SECRET, read_settings
+from manager.apps.records.source_history import SourceHistory
+from manager.apps.records.versions import running_rollout
+from manager.apps.render.values import restored_spec
+from manager.apps.rollout.following import Follower
+from manager.apps.rollout.progress import POLL_SECONDS
+from manager.apps.rollout.service_writer import ServiceWriter, StartWriter
+from manager.apps.specs.readiness import PAUSED, update_state
+from manager.apps.specs.service_specs import resolved
+from manager.apps.status.canaries import running_canary
+from manager.control.credentials import registry_auth_of
+from manager.control.lookup import find_service
+from manager.control.operations import Operations
+from manager.store.tables import tables_of
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.clock import Clock, monotonic
+from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.api.app_settings import SecretsChange
+from shoal.model.api.canaries import CanaryOptions
+from shoal.model.api.services import ServiceChange
+from shoal.model.apps.settings import secret_name
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import UpdateState
+
+_WRITE_SECONDS = 30.0
+"""After this time the request ends, and the stored rollout still writes the service."""
+
+
+class Fixes:
+    """Changes some services of one app. With `force`, that may end a deploy or a canary."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        clock: Clock,
+        deployer: Deployer,
+        services: Sequence[Service],
+        *,
+        force: bool = False,
+    ) -> None:
+        self._operations = operations
+        self._view = operations.memory
+        self._clock = clock
+        self._deployer = deployer
+        self._ids = [service.id for service in services]
+        self._force = force
+        self._app = app_of(services[0].spec.labels)
+        self._changes = SingleChanges(operations, clock)
+
+    def _services(self) -> list[Service]:
+        return [find_service(self._view, identity) for identity in self._ids]
+
+    async def change(self, wanted: ServiceChange) -> None:
+        changed = [self._changes.change(wanted, service) for service in self._services()]
+        if wanted.replicas is not None and wanted == ServiceChange(replicas=wanted.replicas):
+            replicas = {short_name(service.spec): wanted.replicas for service in changed}
+            await self._deployer.scale(self._app, ScaleRequest(replicas=replicas))
+            return
+        fix = self._intent([service.spec for service in changed])
+        if wanted.password:
+            sealer = self._operations.sealer
+            logins = {one.spec.name: registry_auth_of(sealer, one) for one in changed}
+            fix = replace(fix, credentials=logins, forced=tuple(logins))
+        await self._roll_out(fix)
+
+    async def edit(self, change: Decide) -> None:
+        await self._roll_out(self._intent([change(one).spec for one in self._services()]))
+
+    async def restart(self) -> None:
+        """Unlike `shoal restart`, it also runs a job again."""
+        services = self._services()
+        self._check_deploy([one for one in services if running_canary(self._view, one)])
+        writer = StartWriter(self._operations, self._clock, self._app)
+        for service in services:
+            spec = self._changes.restart(service).spec
+            await writer.apply(ServiceStep(action=Action.UPDATE, spec=spec, before=service))
+
+    async def resume(self) -> None:
+        """Give a paused release a new verdict. Anything else only loses its update status."""
+        history, specs = read_history(self._view, self._app), []
+        for service in self._services():
+            version = history.holder(service.spec)
+            if (
+                update_state(service) in PAUSED
+                and running_rollout(self._view, self._app) is None
+                and not (version and is_of_settings(version))  # an edit drops failed values
+            ):
+                specs.append(service.spec)
+            else:
+                await self._changes.write(service, self._changes.resume, "resumed")
+        if specs:
+            await self._roll_out(self._intent(specs))
+
+    async def roll_back(self) -> None:
+        """End an unfinished update as its failure would. After others, restore the old spec."""
+        services, rollout = self._services(), running_rollout(self._view, self._app)
+        previous = {one.id: self._changes.rollback(one).spec for one in services}
+        for name in (service.spec.name for service in services):
+            if rollout and rollout.is_rollback and name in rollout.services:
+                raise Conflict(f"service {name} is being rolled back already")
+        self._check_deploy(services)
+        states = (UpdateState.UPDATING, UpdateState.PAUSED)
+        for service in (one for one in services if update_state(one) in states):
+            await AppRecords(self._operations, self._clock, self._app).catch_up()
+            await ServiceWriter(self._operations, self._clock, self._app).roll_back(service)
+            del previous[service.id]
+        if previous:
+            await self._restore(list(previous.values()))
+
+    async def _restore(self, earlier: Sequence[ServiceSpec]) -> None:
+        copy, sealer = (
+            await asyncio.to_thread(tables_of, self._view.objects()),
+            self._operations.sealer,
+        )
+        specs = []
+        for old in earlier:
+            spec, _ = await asyncio.to_thread(restored_spec, copy, sealer, old)
+            specs.append(resolved(copy, spec, None))
+        fix = replace(self._intent(specs), is_rollback=True)
+        if all(one.action == "keep" for one in (await self._deployer.dry_run(fix)).changes):
+            raise Conflict(
+                f"nothing to roll back: the last change of {specs[0].name} was a restart, or"
+                " one of variables, secrets or domains, which a rollback keeps. Set the earlier"
+                f" value again, or run `shoal rollback {self._app}` for the release before"
+            )
+        await self._roll_out(fix)
+
+    def stored_secret(self, name: str) -> str:
+        """Return the key under which `shoal secret set` has stored this secret, or ""."""
+        keys = read_settings(self._view, self._operations.sealer, self._app).secret_names
+        return next((key for key in keys if secret_name(self._app, key) == name), "")
+
+    async def set_secret(self, key: str, value: str) -> None:
+        requests = SettingsRequests(self._operations, self._clock, self._app)
+        checked = await requests.of_secrets(SecretsChange(set={key: value.encode()}))
+        intent = replace(checked.intent(self._app, SECRET), canary=CanaryOptions(skip=True))
+        follower = await self._deployer.begin(intent, 0)
+        await requests.audit("secret", checked)
+        await self._await_writes(follower)
+
+    def check_may_edit(self) -> None:
+        if not self._force:
+            check_deploy_goes_on(self._view, self._app)
+
+    def _check_deploy(self, services: Sequence[Service]) -> None:
+        if not self._force:
+            check_deploy_goes_on(self._view, self._app, [one.spec.name for one in services])
+
+    def _intent(self, specs: Sequence[ServiceSpec]) -> Fix:
+        """A spec that an earlier version has gets the files of that version."""
+        view, history = self._view, read_history(self._view, self._app)
+        for spec in specs:
+            if app_of(spec.labels) != self._app:
+                raise InvalidArgument(f"an edit cannot take {spec.name} out of app {self._app}")
+        known = SourceHistory(view, self._operations.sealer, history)
+        sources = {
+            spec.name: known.of(spec)
+            for spec in specs
+            if history.holder(spec) not in (None, history.holder(history.live[spec.name]))
+        }
+        return replace(fix_intent(view, self._app, specs, force=self._force), sources=sources)
+
+    async def _roll_out(self, fix: Fix) -> None:
+        await self._await_writes(await self._deployer.begin(fix, 0))
+
+    async def _await_writes(self, follower: Follower) -> None:
+        rollout, deadline = follower.rollout, monotonic() + _WRITE_SECONDS
+        if rollout is None or not follower.has_work:
+            return
+        with self._view.woken_by(Service, AppRollout) as changed:
+            while (left := self._unwritten(rollout)) and monotonic() < deadline:
+                present = self._view.keyed(AppRollout, self._app)
+                if present is None or present.uid != rollout.uid:
+                    raise Conflict(f"{left[0]} was not changed: another request has taken over")
+                state = present.services[left[0]].now
+                if state.phase in (Phase.WATCHING, Phase.SUCCEEDED):
+                    return
+                if state.phase is Phase.FAILED or present.result:
+                    reason = state.detail or (present.result.summary if present.result else "")
+                    raise Conflict(f"{left[0]} was not changed: {reason}")
+                await wait_for_event(changed, POLL_SECONDS)
+                changed.clear()
+
+    def _unwritten(self, rollout: AppRollout) -> list[str]:
+        return [
+            service.spec.name
+            for service in self._services()
+            if (step := rollout.services.get(service.spec.name)) and step.action != "keep"
+            if service.spec_version == step.spec_version
+        ]

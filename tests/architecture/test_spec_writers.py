@@ -1,0 +1,108 @@
+"""Outside the Engine API and the core's deciders, one module writes an app's service specs.
+
+A service gets a spec from its constructor, from `replace`, or from `manager.control.services`.
+Each function that uses one of these is listed here, with the reason why it is no second writer.
+"""
+
+import ast
+from pathlib import Path
+
+import pytest
+
+MANAGER = Path(__file__).parents[2] / "manager"
+WRITER = "apps/rollout/service_writer.py"
+CORE = ("api/services.py", "control/services.py", "orchestration/", "store/")
+BUILDERS = {"Service", "ServiceUpdate", "changed_service", "new_service", "service_change"}
+STORING = {"Service", "Create", "Update", "put", "starting", "stopping"}
+OTHERS = {
+    "it plans, forecasts or authorizes with a copy that is never stored": (
+        "api/editor/compose_files.py:_visible_services",
+        "apps/commands/removal.py:_recreations",
+        "apps/plan/canary/candidate.py:candidate_spec",
+        "apps/plan/canary/planning.py:_check_room",
+        "apps/plan/dry_run.py:_without_pauses",
+        "apps/plan/planner.py:_plan_service",
+        "apps/plan/planner.py:service_change",
+        "apps/plan/preview.py:preview",
+        "apps/plan/risks.py:_without_volumes",
+        "apps/rollout/canary/gate.py:_begin",
+        "apps/rollout/resuming.py:_before",
+    ),
+    "the service is in no version: a one-off task, a canary's candidate, or Traefik": (
+        "apps/commands/runs.py:create",
+        "apps/rollout/canary/gate.py:_beginning",
+        "autoscaling/candidates.py:resizing",
+        "control/ingress.py:turn_on",
+    ),
+    "`SingleChanges.write` refuses the result for an app's service": (
+        "apps/commands/single_changes.py:_updated",
+    ),
+    "it is part of an Engine API update": ("apps/rollout/scaling.py:client_update",),
+    "the spec is that of a node, a network, the cluster or a step": (
+        "api/live/drain_forecast.py:drain_forecast",
+        "apps/rollout/service_rollout.py:_follow_conversion",
+        "apps/specs/shared_objects.py:network_changes",
+        "backup/restore/takeover.py:end_past_drains",
+        "backup/returning_managers.py:_promote_if_worker",
+        "control/cluster.py:update",
+        "control/nodes.py:update",
+        "membership/force_new_cluster.py:_with_role",
+        "membership/members_service.py:_change",
+    ),
+}
+
+
+def _name(node):
+    return getattr(node, "id", None) or getattr(node, "attr", "")
+
+
+def spec_setters(source):
+    """Return the functions that may give a service a spec."""
+    tree = ast.parse(source)
+    aliases = (node for node in ast.walk(tree) if isinstance(node, ast.alias))
+    imported = {alias.asname or alias.name: alias.name for alias in aliases}
+
+    def sets_spec(call):
+        function = call.args[0] if _name(call.func) == "partial" else call.func
+        name = imported.get(_name(function), _name(function))
+        if name == "replace" and STORING.intersection(imported.values()):
+            return any(keyword.arg == "spec" for keyword in call.keywords)
+        if name == "create":
+            return _name(getattr(function, "value", None)).endswith("services")
+        return name in BUILDERS
+
+    return {
+        getattr(member, "name", "module")
+        for top in tree.body
+        for member in (top.body if isinstance(top, ast.ClassDef) else [top])
+        if any(sets_spec(node) for node in ast.walk(member) if isinstance(node, ast.Call))
+    }
+
+
+def test_one_module_writes_the_specs_of_an_app():
+    found = {
+        f"{module}:{function}"
+        for path in MANAGER.rglob("*.py")
+        if not (module := str(path.relative_to(MANAGER))).startswith((WRITER, *CORE))
+        for function in spec_setters(path.read_text())
+    }
+    listed = {place for places in OTHERS.values() for place in places}
+    assert not found - listed, f"make an intent, so that {WRITER} writes the service"
+    assert not listed - found, "remove these from the list"
+    assert spec_setters((MANAGER / WRITER).read_text())
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "Update(replace(found, spec=spec))",
+        "Update(msgspec.structs.replace(found, spec=spec))",
+        "Update(renamed(view, found, request, now))",
+        "Create(objects.Service(id=identity, spec=spec))",
+        "operations.services.update(name, ServiceUpdate(spec=spec, version=1))",
+        "partial(self._services.create, spec)",
+    ],
+)
+def test_second_writer_is_found(statement):
+    imports = "from a import Update, changed_service as renamed"
+    assert spec_setters(f"{imports}\ndef write(): {statement}") == {"write"}
