@@ -17,13 +17,16 @@ from collections.abc import Mapping
 
 from typing_extensions import override
 
+from manager.capabilities import has_capability
 from manager.ingress.backends import servers_of
 from manager.ingress.middlewares_and_services import Definitions
+from manager.ingress.traefik_service import ingress_nodes
 from manager.orchestration.orchestrator.slots import comparable_template
 from manager.serving import gets_requests, is_deployed_app
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import PREVIEW_PARAMETER, Canary, CanaryPhase
+from shoal.model.capabilities import Capability
 from shoal.model.ingress.probes import Version
 from shoal.model.ingress.routes import NO_SERVICE
 from shoal.model.ingress.traefik_options import Options
@@ -164,7 +167,11 @@ def update_split(view: View, http: Definitions, backend: str) -> UpdateSplit | N
     updated = [task for task in tasks if running[task.spec_version] == newest]
     new, own = (servers_of(view, service, name, options, t).entries for t in (updated, tasks))
     is_mixed = 0 < len(new) < len(own) and own == http.servers(backend)
-    return UpdateSplit(http, backend, new) if is_mixed else None
+    if is_mixed and all(
+        has_capability(view, n, Capability.CANARIES) for n in ingress_nodes(view)
+    ):
+        return UpdateSplit(http, backend, new)
+    return None
 
 
 class CanarySplit(Split):

@@ -34,7 +34,7 @@ from manager.view import View, is_stopped
 from shoal.common.clock import Clock
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
-from shoal.model.apps.scale import with_scale_of
+from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
 from shoal.model.errors import ClusterError, Conflict, Unavailable
@@ -240,7 +240,10 @@ class ServiceRollout:
         if self.phase is Phase.WAITING:
             self.skip(reason)
         elif self.phase is not Phase.FAILED and service and service.previous_spec:
+            # After a user's own change, the previous spec is this update's too.
             is_own = compare_specs(service.spec, self.step.spec)[0]
+            is_own &= is_same_spec(service.spec, self.step.spec)
+            is_own &= not is_same_spec(service.previous_spec, service.spec)
             if is_own or update_state(service) in ROLLBACK_STATES:
                 self.phase, self._undone_for = Phase.WATCHING, reason
                 self.show("Rolling back", reason)

@@ -10,6 +10,7 @@ from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.specs.service_risks import adopted_paths
 from manager.view import View, is_stopped
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job
 from shoal.model.volumes.data_mounts import data_mounts
@@ -55,8 +56,12 @@ def is_undone_by_abort(view: View, step: ServiceStep) -> bool:
     """Whether a dependency's step is safe to undo.
 
     An old job would run again, and an old image may not read the data of a newer one.
+    A mere scale or restart stays too.
     """
     if step.action is not Action.UPDATE or step.before is None or is_job(step.spec):
+        return False
+    before = step.before.spec  # before its build, an updated service has an equal spec
+    if before != step.spec and is_same_spec(before, step.spec):
         return False
     adopted = adopted_paths(view, step.before)
     return not (data_mounts(step.before.spec, adopted) or data_mounts(step.spec))

@@ -11,7 +11,9 @@ from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.intents.kinds import ChangeValues
 from manager.apps.records.history import KEPT_VERSIONS
+from manager.control.services import ServiceUpdate
 from shoal.cli.apps.canary_decision import aborted
+from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Update
@@ -160,3 +162,28 @@ async def test_abort_fails_if_a_dependency_cannot_be_restored(cluster: CanaryClu
     verdict = aborted(await cluster.decide("abort"))
     assert not verdict.succeeded
     assert {failure.service for failure in verdict.failures} == {"api", "web"}
+
+
+@with_canaries
+async def test_abort_keeps_the_scale_of_a_restored_dependency(cluster: CanaryCluster):
+    shop = cluster.shop
+    await shop.deploy(with_backends("old"))
+    await shop.deploy(with_backends("new"), canary=PREVIEW)
+    await shop.scale(ScaleRequest(replicas={"api": 3}))
+    assert aborted(await cluster.decide("abort")).succeeded
+    assert (shop.images()["api"], len(shop.running("api"))) == ("old", 3)
+    await shop.deploy(project(api="crash"))
+    assert shop.images()["api"] == "old"
+
+
+@with_canaries
+async def test_abort_leaves_a_dependency_that_docker_has_changed(cluster: CanaryCluster):
+    shop = cluster.shop
+    await shop.deploy(with_backends("old"))
+    await shop.deploy(with_backends("new"), canary=PREVIEW)
+    api = shop.service("api")
+    spec = replace(api.spec, labels={**api.spec.labels, "team": "a"})
+    update = ServiceUpdate(spec=spec, version=api.version)
+    await shop.manager.operations.services.update(spec.name, update)
+    assert "shop is at version 3" in aborted(await cluster.decide("abort")).summary
+    assert shop.service("api").spec == spec

@@ -5,8 +5,15 @@ import asyncio
 from shoal.common.clock import monotonic
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.traffic import Side, Sides, Totals, Traffic
-from tests.unit.manager.apps.canary_cluster import with_canaries
-from tests.unit.manager.autoscaling.test_autoscaler import autoscaler, replicas, scaled, shop
+from tests.unit.manager.apps.app_cluster import project
+from tests.unit.manager.apps.canary_cluster import web, with_canaries
+from tests.unit.manager.autoscaling.test_autoscaler import (
+    autoscaler,
+    replicas,
+    scale,
+    scaled,
+    shop,
+)
 
 ROUTED = {"x-shoal-domain": "shop.test:80"}
 
@@ -52,3 +59,16 @@ async def test_candidate_has_tasks_for_its_share_or_its_own_requests(canaries):
             await asyncio.sleep(40)
             assert sizes(canaries) == (8, expected)
     assert (await canaries.decide("promote")).succeeded
+
+
+@with_canaries
+async def test_candidate_follows_a_scale_during_its_hold(canaries):
+    cluster = canaries.shop
+    async with autoscaler(cluster, Requests(0)):
+        await cluster.deploy(project(web=web("old")))
+        await cluster.deploy(project(web=web("new")), canary=CanaryOptions(share=50))
+        for count in (6, 2, 0, 4):
+            await scale(cluster, replicas={"web": count})
+            assert sizes(canaries) == (count, count // 2)
+        assert (await canaries.decide("promote")).succeeded
+        assert (cluster.images()["web"], replicas(cluster)) == ("new", 4)
