@@ -1,9 +1,11 @@
 """`/shoal/versions` and `/shoal/v1/apps`: HTTP handlers over `manager.apps`."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
+import structlog
 from aiohttp import web
 
 from manager.agents import agent_http
@@ -36,16 +38,18 @@ from shoal.model.api.apps import (
 )
 from shoal.model.api.hosts import InventoryItem
 from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.errors import ClusterError, InvalidArgument
+from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.validate.ingress import check_ingress
 
 if TYPE_CHECKING:
     from manager.apps.commands.deployer import Deployer
-    from manager.apps.intents.kinds import Deploy, Rollback
     from manager.apps.rollout.following import Follower
     from manager.apps.rollout.progress import Send
+
+_log = structlog.get_logger(__name__)
 
 
 class AppHandlers:
@@ -117,27 +121,31 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
-        deployer = await self._deployer()
+        app, deployer = call.parts["app"], await self._deployer()
+        from manager.apps.commands.deployer import UnconfirmedRisks
+
         request = await call.body(DeployRequest)
-        if request.unbuilt:
-            raise InvalidArgument(
-                "Unbuilt: only a plan can do without built images", field="Unbuilt"
-            )
-        if request.email:
-            check_ingress(IngressSpec(email=request.email))
-        if follower := await deployer.repeated(call.parts["app"], request.request_id):
+        if follower := await deployer.repeated(app, request.request_id):
             follower.email = request.email or ""
             return await roll_out(call, follower, ())
-        intent = await deployer.project(call.parts["app"], request)
-        rollout = await _begin(call, deployer, intent, request.timeout)
-        if isinstance(rollout, web.StreamResponse):
-            return rollout
+        try:
+            async with _noting_refusal(deployer, app):
+                _check_request(request)
+                intent = await deployer.project(app, request)
+                rollout = await deployer.begin(intent, request.timeout)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
         rollout.email, notices = request.email or "", intent.app.notices
         try:
             await self._files.keep(app_owner(intent.app.name), request.written)
         except ClusterError as error:  # the deploy has started and must continue
             notices += (f"the dashboard will not show the original Compose files: {error}",)
         return await roll_out(call, rollout, notices)
+
+    @handles(shoal_routes.APP_NOTE_FAILED_DEPLOY)
+    async def note_failed_deploy(self, call: Call) -> web.StreamResponse:
+        await (await self._deployer()).note_failed_deploy(call.parts["app"])
+        return call.empty(204)
 
     @handles(shoal_routes.APP_ROLLBACK)
     async def rollback(self, call: Call) -> web.StreamResponse:
@@ -146,11 +154,13 @@ class AppHandlers:
         if follower := await deployer.repeated(call.parts["app"], request.request_id):
             return await roll_out(call, follower, ())
         intent = await deployer.version(call.parts["app"], request)
-        rollout = await _begin(call, deployer, intent, request.timeout)
-        if isinstance(rollout, web.StreamResponse):
-            return rollout
+        from manager.apps.commands.deployer import UnconfirmedRisks
         from manager.apps.commands.request_check import RequestCheck
 
+        try:
+            rollout = await deployer.begin(intent, request.timeout)
+        except UnconfirmedRisks as error:
+            return await ask_to_confirm(call, error.risks)
         check = RequestCheck(self._backend.operations, deployer)  # the dashboard makes none
         verify = partial(check.send_verified, timeout=request.timeout)
         return await roll_out(call, rollout, intent.app.notices, verify)
@@ -187,18 +197,35 @@ class AppHandlers:
             await remove_volume(self._backend.agents, node, item.name)
 
 
-async def _begin(
-    call: Call, deployer: "Deployer", intent: "Deploy | Rollback", timeout: int
-) -> "Follower | web.StreamResponse":
-    """Start the rollout, or respond with the risky changes that need confirmation."""
-    from manager.apps.commands.deployer import UnconfirmedRisks
+def _check_request(request: DeployRequest) -> None:
+    if request.unbuilt:
+        raise InvalidArgument(
+            "Unbuilt: only a plan can do without built images", field="Unbuilt"
+        )
+    if request.email:
+        check_ingress(IngressSpec(email=request.email))
 
+
+@asynccontextmanager
+async def _noting_refusal(deployer: "Deployer", app: str) -> AsyncIterator[None]:
+    """Note a refusal as a failed deploy, before the client learns of it and rolls back."""
     try:
-        return await deployer.begin(intent, timeout)
-    except UnconfirmedRisks as error:
-        stream = await call.stream("application/json")
-        await stream.json(DeployEvent(unconfirmed=error.risks))
-        return stream.response
+        yield
+    except Unavailable:  # the client repeats the request
+        raise
+    except ClusterError:
+        try:
+            await deployer.note_failed_deploy(app)
+        except ClusterError as error:
+            _log.warning("failed deploy not noted", app=app, reason=str(error))
+        raise
+
+
+async def ask_to_confirm(call: Call, risks: tuple[RiskyChange, ...]) -> web.StreamResponse:
+    """Respond with the risky changes that need confirmation."""
+    stream = await call.stream("application/json")
+    await stream.json(DeployEvent(unconfirmed=risks))
+    return stream.response
 
 
 async def roll_out(

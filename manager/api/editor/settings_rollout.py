@@ -8,6 +8,7 @@ from functools import partial
 from aiohttp import web
 
 from manager.agents import agent_http
+from manager.api.apps import ask_to_confirm
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import check_email
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
@@ -45,7 +46,7 @@ class SettingsRollouts:
         try:
             await rollout.begin()
         except UnconfirmedRisks as error:
-            return await _ask_to_confirm(call, error)
+            return await ask_to_confirm(call, error.risks)
         if when_stored is not None:
             await when_stored()
         response, send = await lasting_stream(call, notices)
@@ -68,7 +69,7 @@ class SettingsRollouts:
         try:
             await rollout.begin()
         except UnconfirmedRisks as error:
-            return await _ask_to_confirm(call, error)
+            return await ask_to_confirm(call, error.risks)
         response, send = await lasting_stream(call)
         seconds = request.timeout or DOMAIN_SECONDS
         verify = partial(self._check.send_verified, timeout=seconds, email=request.email)
@@ -102,9 +103,3 @@ async def lasting_stream(
     for notice in notices:
         await send(DeployEvent(notice=notice))
     return stream.response, send
-
-
-async def _ask_to_confirm(call: Call, error: UnconfirmedRisks) -> web.StreamResponse:
-    stream = await call.stream("application/json")
-    await stream.json(DeployEvent(unconfirmed=error.risks))
-    return stream.response

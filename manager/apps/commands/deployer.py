@@ -1,7 +1,6 @@
 """Makes intents of requests, and writes each intent's plan in one transaction."""
 
 import asyncio
-from collections.abc import Sequence
 from datetime import timedelta
 from functools import partial
 
@@ -32,7 +31,7 @@ from manager.apps.plan.start_checks import StartChecks
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.app_records import AppRecords
 from manager.apps.records.history_store import existing_history, history_changes, read_history
-from manager.apps.records.outcomes import with_unanswered
+from manager.apps.records.observation import with_unanswered
 from manager.apps.records.rollback_choice import rollback_version
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.settings import read_settings
@@ -65,7 +64,7 @@ from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.settings import without_values
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
-from shoal.model.changes import Change, Create, Group
+from shoal.model.changes import Create, Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
@@ -186,11 +185,12 @@ class Deployer:
     async def note_failed_deploy(self, app: str) -> None:
         """Note a deploy that failed without a version, so that no rollback undoes another."""
 
-        def decide() -> Sequence[Change]:
+        def decide() -> tuple[Group, None]:
             history = read_history(self._memory, app, self._clock.now())
-            return history_changes(self._memory, history.with_attempt(FAILED))
+            changes = history_changes(self._memory, history.with_attempt(FAILED))
+            return Group(changes, f"deploy of {app} failed"), None
 
-        await AppRecords(self._operations, self._clock, app).write(decide)
+        await uninterrupted(self._operations.writer.write(decide))
 
     async def mark_failed(self, app: str, number: str) -> None:
         """Mark a running app version as failed, so that later rollbacks avoid it."""

@@ -1,11 +1,11 @@
 """Brings an app's history up to date with what its tasks show. Pure."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.history import History, Specs
+from manager.apps.records.history import History, Specs, is_of_settings
 from manager.apps.records.versions import running_rollout
 from manager.apps.specs.health import Health, health_of, was_rolled_back
 from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
@@ -16,10 +16,14 @@ from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import job_schedule
 from shoal.model.objects import Service
+from shoal.model.rollouts import RolloutCheck
 
 
 def observed(view: View, history: History, now: datetime | None) -> History:
     """Note the specs that work, and the outcomes of versions that no rollout watches."""
+    for version in history.versions:
+        if silent := _silent_services(view, version):
+            history = with_unanswered(history, version, silent)
     services = {service.spec.name: service for service in view.services_of_app(history.app)}
     health = {
         name: Health.PROVEN
@@ -62,6 +66,35 @@ def with_working(history: History, names: Iterable[str]) -> History:
         if name in live and working.get(name) == ledger.working.get(name)
     }
     return history.with_ledger(working=working, unanswered=unanswered)
+
+
+def with_unanswered(history: History, version: AppVersion, names: Collection[str]) -> History:
+    """Note that these services run but do not respond, unless their specs have before."""
+    working, unanswered = dict(history.ledger.working), dict(history.ledger.unanswered)
+    good = [
+        other
+        for other in history.versions
+        if other.number < version.number and other.state is VersionState.DEPLOYED
+    ]
+    for name in version.services.keys() & set(names):
+        spec, before = version.services[name], history.numbered(working.get(name, 0))
+        if is_same_spec(history.working(name), spec):
+            before = good[-1] if good else None
+        if before is None or (old := before.services.get(name)) is None:
+            continue
+        if is_same_spec(old, spec) or (is_of_settings(version) and has_same_tasks(old, spec)):
+            continue
+        working[name] = before.number
+        unanswered[name] = version.number
+    return history.with_ledger(working=working, unanswered=unanswered)
+
+
+def _silent_services(view: View, version: AppVersion) -> tuple[str, ...]:
+    """Return those that have not responded so far, in a check that is under way or was cut."""
+    check = view.keyed(RolloutCheck, version.app)
+    if check is None or check.is_done or version.state is not VersionState.UNFINISHED:
+        return ()
+    return check.silent if check.app_version == version.number else ()
 
 
 def unproven_services(history: History, specs: Specs) -> Iterator[str]:
@@ -127,6 +160,8 @@ def inferred_state(view: View, history: History, version: AppVersion) -> Version
     services = view.services_of_app(version.app)
     if any(_has_failed(view, service, version) for service in services):
         return VersionState.FAILED
+    if _silent_services(view, version):
+        return VersionState.UNFINISHED
     unproven = set(unproven_services(history, history.live))
     runs = are_same_specs(version.services, history.live) and all(
         job_schedule(service.spec)

@@ -1,22 +1,21 @@
 """Enters the verdict of a rollout or a start into the app's history."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.history import History, is_of_settings
+from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.observation import with_working
 from manager.apps.records.rollback_choice import is_after_failure
 from manager.apps.records.value_marks import with_failed_values
 from manager.apps.specs.readiness import readiness_of
-from manager.apps.specs.service_specs import has_same_tasks
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import AppVersion, VersionState, app_of
+from shoal.model.apps.versions import VersionState, app_of
 from shoal.model.changes import Change
 from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
@@ -35,36 +34,22 @@ def with_verdict(
         if is_same_spec(specs.get(name), service.spec) and readiness_of(view, service).ready
     )
     history = with_working(history, proven)
+    has_failed = rollout.result is not None and not rollout.result.succeeded
     if version is not None and version.state is not VersionState.DEPLOYED:
         history = history.with_version(replace(version, state=state, updated_at=now))
-        return history if rollout.is_of_settings else history.with_ledger(attempt=None)
+        if rollout.is_of_settings:
+            return history
+        if (
+            has_failed and state is VersionState.DEPLOYED
+        ):  # the cluster's fault: nothing to undo
+            return history.with_attempt(FAILED)
+        return history.with_ledger(attempt=None)
     if not rollout.starts:
         return history
-    if state is VersionState.FAILED:
+    if has_failed:
         return history.with_attempt(FAILED)
     outcome = ANSWERED if rollout.is_rollback else SUCCEEDED
     return history.with_attempt(outcome) if is_after_failure(history) else history
-
-
-def with_unanswered(history: History, version: AppVersion, names: Collection[str]) -> History:
-    """Note that these services run but do not respond, unless their specs have before."""
-    working, unanswered = dict(history.ledger.working), dict(history.ledger.unanswered)
-    good = [
-        other
-        for other in history.versions
-        if other.number < version.number and other.state is VersionState.DEPLOYED
-    ]
-    for name in version.services.keys() & set(names):
-        spec, before = version.services[name], history.numbered(working.get(name, 0))
-        if is_same_spec(history.working(name), spec):
-            before = good[-1] if good else None
-        if before is None or (old := before.services.get(name)) is None:
-            continue
-        if is_same_spec(old, spec) or (is_of_settings(version) and has_same_tasks(old, spec)):
-            continue
-        working[name] = before.number
-        unanswered[name] = version.number
-    return history.with_ledger(working=working, unanswered=unanswered)
 
 
 def first_run_failures(

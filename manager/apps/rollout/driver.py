@@ -25,7 +25,7 @@ from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.apps.versions import VersionState
 from shoal.model.canary.records import Canary
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import IngressSettings
@@ -174,7 +174,7 @@ class Driver:
                     pause = max(POLL_SECONDS, len(group.services) / _SAVED_PER_SECOND)
                     await asyncio.wait([running], timeout=pause)
         except ExceptionGroup as errors:
-            raise errors.exceptions[0] from None
+            raise first_of(errors) from None
         return check
 
     async def _enable_ingress(self, group: ServiceGroup) -> None:

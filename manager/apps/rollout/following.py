@@ -31,7 +31,7 @@ from manager.apps.volumes.seed_states import volume_states
 from manager.control.operations import Operations
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
-from shoal.common.deploy_checks.https import await_certificates
+from shoal.common.deploy_checks.https import await_certificates, certificate_row
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
@@ -165,7 +165,7 @@ class Follower:
         await lines.show(list(self._lines(rollout)))
         news: list[Progress | str] = [*rollout.notices]
         if (check := self._check) is not None:
-            news += (*check.ingress, *filter(_is_waiting, check.answers))
+            news += (*check.ingress, *self._waiting_lines(check))
         for line in news:
             if line not in self._sent:
                 self._sent.add(line)
@@ -193,6 +193,12 @@ class Follower:
             return None
         self.version = newer.app_version
         return newer
+
+    def _waiting_lines(self, check: RolloutCheck) -> list[Progress | str]:
+        """Return new lines of probes that wait, after the certificates, as at the end."""
+        new = [line for line in check.answers if _is_waiting(line) and line not in self._sent]
+        stored = self._operations.certificates.statuses() if new and check.domains else ()
+        return [*(certificate_row(c) for c in stored if c.name in check.domains), *new]
 
     def _check_of(self, rollout: AppRollout) -> RolloutCheck | None:
         check = self._memory.keyed(RolloutCheck, self._app)

@@ -8,8 +8,8 @@ from typing_extensions import override
 from manager.apps.plan.planner import ServiceStep
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history_store import history_changes
-from manager.apps.records.observation import observed
-from manager.apps.records.outcomes import with_unanswered, with_verdict
+from manager.apps.records.observation import observed, with_unanswered
+from manager.apps.records.outcomes import with_verdict
 from manager.apps.records.value_marks import with_rollout_judged
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights

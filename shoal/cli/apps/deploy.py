@@ -1,9 +1,11 @@
 """`shoal deploy`: builds and deploys a project, and waits until the app responds."""
 
 import argparse
+import asyncio
 import os
 import sys
 from collections.abc import Sequence
+from contextlib import nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -20,8 +22,9 @@ from shoal.cli.apps.deploy_options import DeployOptions
 from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, services_to_deploy
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
+from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
 from shoal.cli.apps.listings import print_changes
-from shoal.cli.apps.project_folder import ProjectFolder
+from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
@@ -104,7 +107,18 @@ def run(arguments: argparse.Namespace) -> int:
     if arguments.watch and arguments.canary.holds:
         say("shoal deploy: error: --watch cannot be combined with --canary or --preview")
         return 2
-    folder = ProjectFolder(
+    try:
+        folder = _folder(arguments)
+    except UnreadableProject as error:
+        if error.app and not arguments.dry_run:
+            connect_and_note(arguments, error.app)
+        raise
+    options = convert(arguments, DeployOptions, from_attributes=True)
+    return run_with_client(arguments, lambda client, _: _main(folder, client, options))
+
+
+def _folder(arguments: argparse.Namespace) -> ProjectFolder:
+    return ProjectFolder(
         ProjectOptions(
             directory=Path.cwd(),
             environment=os.environ,
@@ -117,11 +131,19 @@ def run(arguments: argparse.Namespace) -> int:
             services=arguments.services,
         )
     )
-    options = convert(arguments, DeployOptions, from_attributes=True)
-    return run_with_client(arguments, lambda client, _: _main(folder, client, options))
 
 
 async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -> int:
+    async with nullcontext() if options.dry_run else noting_failure(client, folder.name):
+        project = await _project(folder, client, options)
+    if options.dry_run:
+        return await _dry_run(client, project, options)
+    if options.watch:
+        return await _deploy_and_watch(client, project, options)
+    return await _deploy(client, project, options)
+
+
+async def _project(folder: ProjectFolder, client: Client, options: DeployOptions) -> Project:
     project = await folder.load(client)
     for warning in project.warnings:
         say(f"warning: {warning}")
@@ -140,11 +162,7 @@ async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -
     if not options.watch:
         for notice in code_notices(project, services_to_deploy(project, options)):
             say(notice)
-    if options.dry_run:
-        return await _dry_run(client, project, options)
-    if options.watch:
-        return await _deploy_and_watch(client, project, options)
-    return await _deploy(client, project, options)
+    return project
 
 
 def _release_feature(project: Project, options: DeployOptions) -> str:
@@ -157,7 +175,14 @@ def _release_feature(project: Project, options: DeployOptions) -> str:
 
 async def _deploy(client: Client, project: Project, options: DeployOptions) -> int:
     rollout = RolloutClient(client, project.name, yes=options.yes)
-    status = await report(rollout, _build_and_apply(rollout, project, options))
+    try:
+        status = await report(rollout, _build_and_apply(rollout, project, options))
+    except (Exception, asyncio.CancelledError):
+        if not rollout.is_stored:  # a stored rollout goes on, and may succeed
+            await note_failed_deploy(client, project.name)
+        raise
+    if status:
+        await note_failed_deploy(client, project.name)
     if options.domain and not rollout.has_begun:
         say("--domain was not saved. Pass it again with the next deploy.")
     return status
@@ -227,7 +252,8 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
 
 
 async def _deploy_and_watch(client: Client, project: Project, options: DeployOptions) -> int:
-    rules = watch_rules(project, services_to_deploy(project, options))
+    async with noting_failure(client, project.name):
+        rules = watch_rules(project, services_to_deploy(project, options))
     if status := await _deploy(client, project, options):
         return status
 

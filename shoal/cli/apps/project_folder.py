@@ -10,6 +10,7 @@ from shoal.cli.compose.discovery import locate
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.cli.compose.project_name import name_despite_errors
 from shoal.model.api.app_settings import SettingsList
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import without_values
@@ -17,6 +18,14 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
 
 _NAMED = 10
+
+
+class UnreadableProject(InvalidArgument):
+    """A project's files are missing or invalid. `app` is its name, or "" if that is unclear."""
+
+    def __init__(self, message: str, app: str) -> None:
+        super().__init__(message)
+        self.app = app
 
 
 class ProjectFolder:
@@ -27,8 +36,14 @@ class ProjectFolder:
         self._files = LocalFiles(options.stdin)
         try:
             self._found = locate(options, self._files)
-        except OSError as error:
-            raise InvalidArgument(f"cannot read {error.filename}: {error.strerror}") from error
+        except (InvalidArgument, OSError) as error:
+            message = str(error)
+            if isinstance(error, OSError):
+                message = f"cannot read {error.filename}: {error.strerror}"
+            raise UnreadableProject(
+                message, name_despite_errors(options, self._files)
+            ) from error
+        self.name = self._found.name
 
     async def load(self, client: Client) -> Project:
         settings = await stored_settings(client, SETTINGS_REVEAL, self._found.name)

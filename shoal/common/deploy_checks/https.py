@@ -100,7 +100,7 @@ async def await_certificates(
         stored = await cluster.certificates()
         certificates = [certificate for certificate in stored if certificate.name in names]
         for each in certificates:
-            display.update(_certificate_row(each))
+            display.update(certificate_row(each))
         if monotonic() >= deadline or all(
             c.state != CertificateState.PENDING for c in certificates
         ):
@@ -118,7 +118,7 @@ async def await_certificates(
         display.note("Browsers warn unless they trust the cluster's CA: shoal ingress ca")
 
 
-def _certificate_row(certificate: CertificateStatus) -> Progress:
+def certificate_row(certificate: CertificateStatus) -> Progress:
     return Progress(
         kind="certificate",
         name=certificate.name,

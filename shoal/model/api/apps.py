@@ -7,6 +7,7 @@
     GET  /shoal/v1/apps/APP/rollout     RolloutStatus
     POST /shoal/v1/apps/APP/plan        DeployRequest -> Plan; changes nothing
     POST /shoal/v1/apps/APP/deploy      DeployRequest -> lines of DeployEvent
+    POST /shoal/v1/apps/APP/deploy/fail notes a deploy that failed on the client's side
     POST /shoal/v1/apps/APP/rollback    RollbackRequest -> lines of DeployEvent
     POST /shoal/v1/apps/APP/versions/N/fail    marks a version that runs but does not answer
     GET  /shoal/v1/apps/APP/removal     AppRemoval; changes nothing

@@ -109,7 +109,7 @@ async def test_node_that_goes_down_does_not_fail_the_version(shop: AppCluster) -
 
 @pytest.mark.parametrize(
     ("outcome", "restored"),
-    [(ProbeOutcome.UNREACHABLE, "web:2")],
+    [(ProbeOutcome.UNREACHABLE, "web:2"), (ProbeOutcome.BAD_GATEWAY, "web:1")],
 )
 def test_version_superseded_during_its_check_counts_if_it_responded(outcome, restored) -> None:
     async def probe(_):
@@ -144,3 +144,40 @@ async def test_request_checks_only_if_the_leader_has_not(shop: AppCluster) -> No
     assert (verdict.succeeded, verdict.is_verified) == (True, False)
     await check.send_verified(events.put, verdict)
     assert shop.versions() == {1: "deployed", 2: "failed"}
+
+
+@simulated
+async def test_failed_fix_is_not_rolled_back_to_a_silent_version(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web:1"))
+    await leave_at_check(shop, project(web="silent"))
+    await asyncio.sleep(30)
+    await shop.deploy(project(web="crash"))
+    assert shop.images() == {"web": "web:1"}
+
+
+@simulated
+async def test_version_that_responds_late_has_worked(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web:1"))
+    await leave_at_check(shop, project(web="silent"))
+    shop.manager.operations.probe_service = lambda _: asyncio.sleep(0, [])
+    await asyncio.sleep(30)
+    await shop.deploy(project(web="crash"))
+    await shop.rollback()
+    assert shop.images() == {"web": "silent"}
+
+
+@simulated
+async def test_rollback_keeps_the_release_if_only_the_ingress_failed(shop: AppCluster) -> None:
+    await shop.deploy(project(web="web:1"))
+    for _ in "new version", "no changes":
+        assert not (await shop.deploy(SITE, email="")).succeeded  # no node can run the ingress
+        await shop.rollback()
+        assert shop.images() == {"web": "web"}
+
+
+@simulated
+async def test_certificate_is_shown_above_an_address_that_waits(shop: AppCluster) -> None:
+    await allow_ingress(shop)
+    silent = project(web={"image": "silent", "x-shoal-domain": "shop.test:80"})
+    await shop.deploy(silent, email="", timeout=20)
+    assert lines(shop)[2:4] == ["certificate Pending", "address Waiting"]
