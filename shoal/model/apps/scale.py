@@ -1,6 +1,7 @@
 """Separates a service's replicas and restarts from the rest of its spec. Pure."""
 
 from collections.abc import Mapping
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
@@ -15,6 +16,12 @@ from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
+
+_VERBATIM = attrgetter("image", "command", "args", "labels", "secrets", "configs", "user")
+_PARTS = attrgetter(
+    "update_config",
+    *(f"task_template.{name}" for name in ("resources", "placement", "networks", "log_driver")),
+)
 
 
 def with_scale_of(spec: ServiceSpec, other: ServiceSpec) -> ServiceSpec:
@@ -34,17 +41,31 @@ def is_same_spec(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
         return False
     if one == other:
         return True
-    return _outline(one) == _outline(other) and _unscaled(one) == _unscaled(other)
+    return not _differ_plainly(one, other) and _unscaled(one) == _unscaled(other)
 
 
 def are_same_specs(one: Mapping[str, ServiceSpec], other: Mapping[str, ServiceSpec]) -> bool:
     return one.keys() == other.keys() and all(is_same_spec(one[n], other[n]) for n in one)
 
 
-def _outline(spec: ServiceSpec) -> tuple[object, ...]:
-    """Return what tells most specs apart at little cost."""
-    container = spec.task_template.container_spec or ContainerSpec()
-    return mode_of(spec), container.image, sorted(container.env)
+def _differ_plainly(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Tell most specs apart at little cost: a history compares each with all its versions."""
+    first = one.task_template.container_spec or ContainerSpec()
+    second = other.task_template.container_spec or ContainerSpec()
+    return (
+        _VERBATIM(first) != _VERBATIM(second)
+        or (first.env != second.env and sorted(first.env) != sorted(second.env))
+        or {**one.labels, MANUAL_LABEL: ""} != {**other.labels, MANUAL_LABEL: ""}
+        or mode_of(one) is not mode_of(other)
+        or any(
+            a != b and _pruned(a) != _pruned(b)
+            for a, b in zip(_PARTS(one), _PARTS(other), strict=True)
+        )
+    )
+
+
+def _pruned(part: object) -> object:
+    return _without_empty_objects(msgspec.to_builtins(part)) or None
 
 
 def _unscaled(spec: ServiceSpec) -> object:
@@ -54,7 +75,7 @@ def _unscaled(spec: ServiceSpec) -> object:
     mounts = tuple(sorted(container.mounts, key=lambda mount: mount.target))
     container = replace(container, mounts=mounts, env=())
     template = replace(spec.task_template, container_spec=container, force_update=0)
-    return _without_empty_objects(msgspec.to_builtins(replace(spec, task_template=template)))
+    return _pruned(replace(spec, task_template=template))
 
 
 def _without_empty_objects(value: object) -> object:

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.status.history import history
 from manager.control.networks import canonical_network
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
@@ -31,6 +32,11 @@ FILES = [
 
 
 async def stack_deploy(manager: Manager, file: Path, directory: Path) -> None:
+    flags = ("--detach", "--resolve-image=never")
+    await docker(manager, directory, "stack", "deploy", "-c", str(file), *flags, "app")
+
+
+async def docker(manager: Manager, directory: Path, *words: str) -> None:
     """Run the CLI against a manager without an agent, so no images are pulled."""
     router, socket = manager.router(), directory / "s"
     (info,) = (route for route in router if route.pattern == "/internal/info")
@@ -38,8 +44,7 @@ async def stack_deploy(manager: Manager, file: Path, directory: Path) -> None:
     async with EngineServer(router) as server:
         await server.serve_unix(socket)
         process = await asyncio.create_subprocess_exec(
-            *(tool("docker"), "-H", f"unix://{socket}", "stack", "deploy", "-c", file),
-            *("--detach", "--resolve-image=never", "app"),
+            *(tool("docker"), "-H", f"unix://{socket}", *words),
             env={"DOCKER_API_VERSION": "1.50", "DOCKER_CONFIG": str(directory)},
             stdout=asyncio.subprocess.PIPE,
             stderr=asyncio.subprocess.STDOUT,
@@ -96,3 +101,15 @@ async def test_converted_specs_match_docker_stack_deploy(file: Path, tmp_path: P
             for payload in payloads
             if payload.labels
         }
+
+
+async def test_restart_and_repeated_deploy_add_no_version(tmp_path: Path) -> None:
+    """The CLI sorts lists and adds empty objects when it sends a spec back."""
+    async with running_manager() as manager, control_loop(manager):
+        await create_externals(manager)
+        await stack_deploy(manager, FILES[0], tmp_path)
+        for service in list(manager.memory.services()):
+            await docker(manager, tmp_path, "service", "update", "-d", "--force", service.id)
+        await stack_deploy(manager, FILES[0], tmp_path)
+
+        assert [entry.changes for entry in history(manager.memory, "app")[1:]] == []
