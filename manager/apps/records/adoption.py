@@ -3,17 +3,22 @@
 No other module guesses. The result is stored with the app's next change; no spec is touched.
 """
 
+from collections import Counter
 from collections.abc import Collection
 
 from msgspec.structs import replace
 
 from manager.apps.records.history import History, is_of_settings
 from manager.apps.records.versions import current_specs, stored_versions
+from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.spec_entries import container_of
 from manager.view import View
 from shoal.model.apps.ledger import AppLedger, VersionFacts
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
+from shoal.model.defaults import update_rule
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import FailureAction, TaskState
 
 
 def adopted_history(view: View, app: str) -> History:
@@ -32,20 +37,68 @@ def adopted_history(view: View, app: str) -> History:
         if version.number in known:
             history = history.with_version(version)
             continue
-        history = history.with_version(version, _guessed_facts(history, version))
-        if version.state is VersionState.DEPLOYED:
-            history = history.with_ledger(
-                working=dict.fromkeys(version.services, version.number)
-            )
+        history = _with_guesses(view, history, version)
     return history
+
+
+def _with_guesses(view: View, earlier: History, version: AppVersion) -> History:
+    """Add a version. Those of the Engine API were stored as deployed, whatever happened."""
+    last = earlier.versions[-1] if earlier.versions else None
+    before = last.services if last is not None else {}
+    doubted = earlier.facts(last).unproven if last and version.source != SHOAL_DEPLOY else ()
+    unproven = {n for n in doubted if is_same_spec(before[n], version.services.get(n))}
+    crashed = []
+    for name, spec in version.services.items() if version.source == ENGINE_API else ():
+        if spec == before.get(name) or is_same_spec(earlier.working(name), spec):
+            continue
+        if (has_worked := _has_worked(view, spec)) is False:
+            crashed.append(name)
+        elif has_worked is None and _may_have_failed(earlier, spec):
+            unproven.add(name)
+    facts = replace(
+        _guessed_facts(earlier, version),
+        unproven=tuple(sorted(unproven.union(crashed))),
+        awaited=tuple(crashed),
+    )
+    if crashed:
+        version = replace(version, state=VersionState.FAILED)
+    history = earlier.with_version(version, facts)
+    if version.state is not VersionState.DEPLOYED:
+        return history
+    proven = {name: version.number for name in version.services if name not in unproven}
+    return history.with_ledger(working={**history.ledger.working, **proven})
+
+
+def _has_worked(view: View, spec: ServiceSpec) -> bool | None:
+    """Judge a spec by the tasks that are left of it; None if they show nothing."""
+    service = view.service_named(spec.name)
+    tasks = view.tasks_of_service(service.id) if service is not None else ()
+    states = Counter(t.status.state for t in tasks if has_same_tasks(t.service_spec, spec))
+    if states[TaskState.RUNNING] or states[TaskState.COMPLETE]:
+        return True
+    failed, stopped = (
+        states[TaskState.FAILED] + states[TaskState.REJECTED],
+        states[TaskState.SHUTDOWN],
+    )
+    return stopped > failed if failed or stopped else None
+
+
+def _may_have_failed(earlier: History, spec: ServiceSpec) -> bool:
+    """Whether nothing would have undone a failure, while a watched deploy is a safer target."""
+    return update_rule(spec).failure_action is not FailureAction.ROLLBACK and any(
+        version.source == SHOAL_DEPLOY and version.state is VersionState.DEPLOYED
+        for version in earlier.versions
+    )
 
 
 def _guessed_facts(earlier: History, version: AppVersion) -> VersionFacts:
     restored = earlier.numbered(version.restores)
     releases, sources = dict[str, int](), list[int]()
     for name, spec in sorted(version.services.items()):
-        alike = most_similar(earlier, spec)
-        model = restored or (alike if is_of_settings(version) else earlier.holder(spec))
+        alike = same_spec = earlier.holder(spec)
+        if alike is None and (is_of_settings(version) or version.source == ENGINE_API):
+            alike = most_similar(earlier, spec)
+        model = restored or (alike if is_of_settings(version) else same_spec)
         releases[name] = (earlier.release(model) if model else {}).get(name, version.number)
         sources.append(earlier.source_number(alike, name) if alike else version.number)
     # Restarts and changes of settings stored what a failed deploy had left as "deployed".
