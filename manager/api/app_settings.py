@@ -34,7 +34,7 @@ class SettingsHandlers:
                     f"app {app} has no such variable" + (f": {hint}" if hint else "")
                 )
             check_not_withheld(chosen[0].value or "", [name])
-            found = replace(found, variables=chosen)
+            found = replace(found, variables=chosen, running=())
         if found.variables:
             await self._backend.operations.writer.record(
                 "variable", "reveal", app, name or "all"

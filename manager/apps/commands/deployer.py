@@ -267,6 +267,7 @@ class Deployer:
         timeout = patience_of(request.timeout)
         await self._operations.barrier.wait()
         intent = scale_intent(self._memory, app, request)
+        await AppRecords(self._operations, self._clock, app).catch_up()
         plan = await self._write(intent, request.timeout)
         plan = replace(plan, notices=(*intent.app.notices, *plan.notices))
         return ScaleWatch(self._operations, self._clock, plan, timeout)

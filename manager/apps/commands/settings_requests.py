@@ -9,10 +9,11 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.files.withheld import withheld_variables
+from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.intents.settings import SettingsChanges, imported_variables
 from manager.apps.records.settings import VARIABLE, SettingKey, read_settings
+from manager.apps.status.running_values import running_values
 from manager.apps.status.settings import Reach, SettingsListing
 from manager.control.operations import Operations
 from manager.store.draft import Draft
@@ -20,7 +21,7 @@ from manager.store.tables import tables_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, current_caller
 from shoal.model.access.privileges import refuse
-from shoal.model.api.app_settings import SecretsChange, SettingsList, VariablesChange
+from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.apps.settings import check_app_name, label_notice, withheld_value
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import Conflict
@@ -85,7 +86,15 @@ class SettingsRequests:
             else setting
             for setting in found.variables
         )
-        return replace(found, variables=tuple(variables))
+        running = (one for one in await self._running_values(found) if one.name not in withheld)
+        return replace(found, variables=tuple(variables), running=tuple(running))
+
+    async def _running_values(self, found: SettingsList) -> list[Setting]:
+        if not (failed := {setting.name for setting in found.variables if setting.failed}):
+            return []
+        view = await asyncio.to_thread(tables_of, self._view.objects())
+        values = running_values(view, self._operations.sealer, self._app, failed)
+        return await asyncio.to_thread(list, values)
 
     async def of_variables(self, request: VariablesChange) -> CheckedChange:
         await self._operations.barrier.wait()

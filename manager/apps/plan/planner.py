@@ -29,12 +29,19 @@ from manager.apps.render.target import Target
 from manager.apps.specs.readiness import PAUSED, readiness_of, update_state
 from manager.apps.specs.service_specs import (
     has_same_tasks,
+    keeping_one_off,
     resolved,
     with_force_update,
     with_shared_volumes,
     with_update_defaults,
 )
-from manager.apps.specs.shared_objects import network_changes, payload_changes
+from manager.apps.specs.shared_objects import (
+    Payloads,
+    network_changes,
+    payload_changes,
+    side_payload,
+)
+from manager.apps.specs.spec_entries import with_payload_ids
 from manager.apps.state.app_state import AppState
 from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.apps.volumes.bind_volumes import record_changes
@@ -61,7 +68,7 @@ from shoal.model.defaults import is_job, job_schedule, mode_of
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.ids import ConfigID, IdSource, SecretID, ServiceID
-from shoal.model.objects import Service
+from shoal.model.objects import Config, Secret, Service
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.autoscaling import SCALE_FIELD
@@ -194,6 +201,7 @@ class Planner:
         self._ids = ids
         self._changes: list[Change] = []
         self._objects: list[ObjectStep] = []
+        self._own_ids: dict[str, dict[tuple[str, str], str]] = {}
         self._steps: dict[str, ServiceStep] = {}
         self._refusals: list[str] = []
         self._addresses = PlannedAddresses()
@@ -250,16 +258,28 @@ class Planner:
                 self._add(
                     "network", network.name, network_changes(draft, network, now, self._ids)
                 )
-        for spec in app.secrets:
+        for kind, payload in self._payloads(Payloads(app.secrets, app.configs)):
+            with self._checking(kind, payload.name):
+                self._add(kind, payload.name, payload_changes(draft, payload, self._sealer))
+        for name, own in self._target.own_payloads.items():
+            for kind, payload in self._payloads(own):
+                identity, changes = side_payload(draft, payload, self._sealer)
+                self._own_ids.setdefault(name, {})[kind, payload.name] = identity
+                if changes:
+                    self._add(kind, f"{payload.name} of {name}", changes)
+
+    def _payloads(self, specs: Payloads) -> Iterator[tuple[str, Secret | Config]]:
+        for spec in specs.secrets:
             with self._checking("secret", spec.name):
                 check_spec(spec, "secret", SECRET_BYTES)
-                secret = new_secret(self._sealer, spec, SecretID(self._ids.new()), now)
-                self._add("secret", spec.name, payload_changes(draft, secret, self._sealer))
-        for spec in app.configs:
+                yield (
+                    "secret",
+                    new_secret(self._sealer, spec, SecretID(self._ids.new()), self._now),
+                )
+        for spec in specs.configs:
             with self._checking("config", spec.name):
                 check_spec(spec, "config", CONFIG_BYTES)
-                config = new_config(spec, ConfigID(self._ids.new()), now)
-                self._add("config", spec.name, payload_changes(draft, config, self._sealer))
+                yield "config", new_config(spec, ConfigID(self._ids.new()), self._now)
 
     def _add(self, kind: str, name: str, changes: tuple[Change, ...]) -> None:
         self._apply(*changes)
@@ -300,6 +320,8 @@ class Planner:
     def _plan_service(self, service: AppService) -> ServiceStep:
         before = self._view.service_named(service.spec.name)
         spec = resolved(self._draft, service.spec, before)
+        if own_ids := self._own_ids.get(spec.name):
+            spec = with_payload_ids(spec, own_ids)
         action = Action.CREATE
         if before is not None:
             _check_owner(before, spec)
@@ -313,6 +335,8 @@ class Planner:
             spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
             if service.spec.update_config is None:
                 spec = with_stop_first(spec, self._addresses.full_networks)
+        elif self._target.restores and before is not None:
+            spec = keeping_one_off(spec, before.spec)
         after = service_change(self._draft, spec, self._now, self._ids)
         if (
             isinstance(self._target.intent, Scale)
@@ -404,7 +428,8 @@ class Planner:
             facts = replace(history.facts(version), sources=(), stale=target.stale)
             history = history.with_version(version, facts)
             self._apply(*state.sources.recording(version.number, target.sources, self._now))
-        self._apply(*history_changes(self._view, history))
+        if not isinstance(intent, Scale):  # which must work in a full store
+            self._apply(*history_changes(self._view, history))
         is_idle = not changes and history.versions[-1].state is not VersionState.UNFINISHED
         if isinstance(intent, Rollback) and is_idle:
             services = self._view.services_of_app(history.app)

@@ -26,12 +26,18 @@ async def check_privileges(
     view: Tables, operations: Operations, target: Target, plan: DeployPlan
 ) -> None:
     """Refuse to give a privileged service what a deployer has set, whoever deploys it."""
-    if not target.untrusted:
+    if not (target.untrusted or target.unattributed):
         return
     after = Draft(view)
     after.apply(plan.all_changes)
     for step in plan.services:
         setting = target.untrusted.get(step.spec.name)
+        if setting is None and step.spec.name in target.unattributed:
+            running = (
+                (step.before.spec, *linked_specs(view, step.before.spec)) if step.before else ()
+            )
+            if not [spec for spec in running if await operations.writer.privileges(spec)]:
+                setting = target.unattributed[step.spec.name]
         if setting is None or step.action is Action.KEEP:
             continue
         for spec in (step.spec, *linked_specs(after, step.spec)):

@@ -71,13 +71,13 @@ def with_failed_values(
 def with_settings_changed(
     sources: SourceHistory, before: Settings, after: Settings, retried: Container[SettingKey]
 ) -> History:
-    """Let new and retried values travel, and remember the deployers who set replaced ones."""
+    """Let new and retried values travel, and remember who set replaced ones."""
     history, entries = sources.history, after.entries
     failed = (key for key in failed_settings(history, after) if key not in retried)
     authors = dict(history.ledger.authors) | {
-        mark_of(key, old.value): Author(old.updated_by, old.by_app_user)
+        mark_of(key, old.value): Author(old.updated_by, old.by_app_user, old.by_admin)
         for key, old in before.entries.items()
-        if not (old.by_admin or old.is_removed) and entries.get(key) != old
+        if not old.is_removed and entries.get(key) != old
     }
     stored = {mark_of(key, entry.current) for key, entry in entries.items()}
     in_use = set(_marks_in_use(sources, entries)) - stored if authors else set()

@@ -255,6 +255,16 @@ class Refresher:
             for key, one in self.settings.kept(spec.name).items()
             if key.kind == SECRET
         }
+        for key, variable in uses.secrets.items():
+            # The cluster has a project's own value of such a variable only in the secret.
+            running = self.settings.kept(spec.name).get(SettingKey(VARIABLE, variable))
+            if (
+                running is not None
+                and running.value is None
+                and old.value(variable) is not None
+                and key not in new.applied.secrets
+            ):
+                kept.setdefault(secret_name(app, key), running)
 
         def with_content(one: SecretReference) -> SecretReference:
             if (earlier := kept.get(one.secret_name)) is not None:

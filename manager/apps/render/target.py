@@ -8,6 +8,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.intents.kinds import Deploy, Fix, Intent, Rollback
 from manager.apps.records.history import Specs
 from manager.apps.records.source_history import Sources
+from manager.apps.specs.shared_objects import Payloads
 
 
 class Target(Struct, frozen=True, kw_only=True):
@@ -22,6 +23,9 @@ class Target(Struct, frozen=True, kw_only=True):
         stale: the services that will lack a value which others have.
         new_images: the services whose image a variable has changed; it is not pinned yet.
         untrusted: by service, a setting that reaches it and that no admin has set.
+        unattributed: by service, a running value of unknown author, which gains no privileges.
+        own_payloads: by service, the secrets and configs that it keeps with other content than
+            their names will have.
         confined: by service, a change that a user who is limited to apps has prepared.
     """
 
@@ -34,6 +38,8 @@ class Target(Struct, frozen=True, kw_only=True):
     stale: tuple[str, ...] = ()
     new_images: frozenset[str] = frozenset()
     untrusted: Mapping[str, str] = field(default_factory=dict)
+    unattributed: Mapping[str, str] = field(default_factory=dict)
+    own_payloads: Mapping[str, Payloads] = field(default_factory=dict)
     confined: Mapping[str, str] = field(default_factory=dict)
 
     @property

@@ -1,9 +1,9 @@
 """Finds the values in a rendered spec that no admin has chosen. Reads files."""
 
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import VARIABLE, present
+from manager.apps.records.settings import VARIABLE, SettingKey, present
 from manager.apps.render.refresh import Refreshed, Refresher
-from manager.apps.specs.spec_entries import container_of
+from manager.apps.specs.spec_entries import container_of, secret_ids
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 
@@ -47,6 +47,26 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
     return ""
 
 
+def unattributed_setting(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:
+    """Describe an earlier value of unknown author that rendering has put into the spec."""
+    spec = result.spec
+    changed = refresher.changed_names(old, result.source, refresher.finder.of(old, spec))
+    for key, kept in refresher.settings.kept(spec.name).items():
+        is_used = key.name in changed or short_name(spec) in kept.entry.services
+        if key.kind != VARIABLE:
+            is_used = kept.value in secret_ids(spec).values()
+        if is_used and not kept.has_author:
+            return _of_unknown_author(key)
+    return ""
+
+
+def _of_unknown_author(key: SettingKey) -> str:
+    return (
+        f"the earlier value of the {key.kind} {key.name}, which a deployer may have chosen. Set"
+        " it as an admin first, without --no-deploy"
+    )
+
+
 def confined_setting(
     refresher: Refresher, old: ServiceSource, running: ServiceSource | None, result: Refreshed
 ) -> str:
@@ -66,6 +86,11 @@ def confined_setting(
                 f"the variable {name}, which {entries[name].updated_by} has changed as a"
                 " limited user. Check it, and set it again as an admin"
             )
+    before = refresher.finder.of(running or ServiceSource(), result.spec)
+    for key, one in kept.items():
+        is_new = key.name in (naming & changed) - before.other - before.at_deploy
+        if key.kind == VARIABLE and is_new and not one.has_author:
+            return _of_unknown_author(key)
     if old.project.by_app_user and naming & changed:
         return (
             "new values through a Compose file that a limited user has deployed. Check the"

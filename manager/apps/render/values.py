@@ -5,17 +5,20 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from manager.apps.records.settings import Settings, read_settings
+from manager.apps.compose.app_spec import references_of
+from manager.apps.records.settings import VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.rollbacks import KeptSettings
 from manager.apps.render.target import Target
-from manager.apps.render.trust import confined_setting, untrusted_setting
+from manager.apps.render.trust import confined_setting, unattributed_setting, untrusted_setting
 from manager.apps.specs.service_specs import named
+from manager.apps.specs.shared_objects import Payloads
 from manager.apps.state.app_state import AppState, judged_history, read_state
 from manager.store.encryption import Sealer
 from manager.view import View
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
+from shoal.model.errors import FailedPrecondition
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
@@ -30,6 +33,8 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
     sources, running = target.sources, {n: one.source for n, one in before.release.items()}
     refresher = Refresher(view, after, running)
     specs = named(view, (service.spec for service in target.app.services.values()))
+    for spec in specs if target.deploy else ():
+        _check_not_built_in(before, after, spec)
     results = {
         spec.name: refresher.refresh(
             spec, sources[spec.name], specs, is_old=bool(target.restores)
@@ -58,6 +63,11 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
             name: found
             for name, result in results.items()
             if (found := untrusted_setting(refresher, sources[name], result))
+        },
+        unattributed={
+            name: found
+            for name, result in results.items()
+            if (found := unattributed_setting(refresher, sources[name], result))
         },
         confined={
             name: found
@@ -93,14 +103,49 @@ def _with_results(
         name: replace(service, spec=results[name].spec)
         for name, service in app.services.items()
     }
+    # A service that needed no other values relies on the content that the intent brings.
+    unchanged = {
+        reference
+        for result in found
+        for reference in references_of(result.spec)
+        if all(reference[1] != one.name for one in (*result.secrets, *result.configs))
+    }
+    secrets = (secret for secret in app.secrets if ("secret", secret.name) in unchanged)
+    configs = (config for config in app.configs if ("config", config.name) in unchanged)
     app = replace(
         app,
         services=services,
         networks=_by_name(app.networks, *(result.networks for result in found)),
-        secrets=_by_name(app.secrets, *(result.secrets for result in found)),
-        configs=_by_name(app.configs, *(result.configs for result in found)),
+        secrets=_by_name(app.secrets, *(result.secrets for result in found), secrets),
+        configs=_by_name(app.configs, *(result.configs for result in found), configs),
     )
-    return replace(target, app=app, notices=tuple(notices))
+    own = {
+        name: Payloads(
+            tuple(secret for secret in result.secrets if secret not in app.secrets),
+            tuple(config for config in result.configs if config not in app.configs),
+        )
+        for name, result in results.items()
+    }
+    return replace(target, app=app, own_payloads=own, notices=tuple(notices))
+
+
+def _check_not_built_in(before: AppState, after: AppState, spec: ServiceSpec) -> None:
+    """Refuse a failed value that the client has used where rendering cannot replace it."""
+    source, settings = after.release[spec.name].source, after.settings
+    running = before.release.get(spec.name)
+    for key in sorted(settings.failed & settings.kept(spec.name).keys()):
+        value = settings.stored.entries[key].value
+        if (
+            key.kind == VARIABLE
+            and key.name in after.finder.of(source, spec).at_deploy
+            and source.project.variables.stored.get(key.name) == value
+            and (running is None or running.source.project != source.project)
+        ):
+            raise FailedPrecondition(
+                f"the stored value of {key.name} has failed, and service {short_name(spec)}"
+                " would get it in a build, a mount or a path: correct or confirm it with"
+                f" `shoal env set --no-deploy {key.name}=VALUE`, and deploy again"
+            )
 
 
 def _by_name(*groups: Iterable[T]) -> tuple[T, ...]:

@@ -43,6 +43,9 @@ from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 
+_VERSIONS_PER_WRITE = 2
+"""More might not fit into a transaction."""
+
 
 class ServiceWriter:
     """Writes an app's services. With `starts`, writing a stopped service starts it."""
@@ -167,10 +170,12 @@ class ServiceWriter:
 
     async def roll_back(self, service: Service) -> None:
         """Restore the last spec that worked, unless the service has changed meanwhile."""
+        is_complete = False
 
         def decide() -> Group:
+            nonlocal is_complete
             view, now = self._memory, self._clock.now()
-            present = view.service(service.id)
+            present, is_complete = view.service(service.id), True
             if present is None or present.spec_version != service.spec_version:
                 return Group(())
             request = ServiceUpdate(
@@ -179,9 +184,17 @@ class ServiceWriter:
             present = replace(present, previous_spec=fallback_spec(view, present))
             failures = first_run_failures(view, self._operations.sealer, present.spec, now)
             changes = (Update(changed_service(view, present, request, now)), *failures)
+            versions = [
+                c
+                for c in failures
+                if isinstance(c, Update) and isinstance(c.object, AppVersion)
+            ]
+            if len(versions) > _VERSIONS_PER_WRITE:
+                changes, is_complete = (versions[0],), False
             return Group(changes, f"deploy of {self._app}")
 
-        await self.commit(decide)
+        while not is_complete:
+            await self.commit(decide)
 
     async def clear_rollback(self, step: ServiceStep) -> None:
         """Clear the rollback status of a service that already has the desired spec."""

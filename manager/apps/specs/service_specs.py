@@ -160,6 +160,14 @@ def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None)
     return replace(spec, update_config=update, rollback_config=rollback)
 
 
+def keeping_one_off(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
+    """Let an earlier spec exit during its update, if the service has turned out to run once."""
+    if spec.update_config is None or restart_rule(spec).condition is RestartCondition.ANY:
+        return spec
+    one_off = replace(spec.update_config, failure_action=FailureAction.CONTINUE.value)
+    return replace(spec, update_config=one_off) if present.update_config == one_off else spec
+
+
 def can_overlap(spec: ServiceSpec) -> bool:
     """Whether an old and a new task can run at once: they share no files, ports or devices."""
     template = spec.task_template

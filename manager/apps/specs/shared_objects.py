@@ -6,6 +6,7 @@ app are used but never changed.
 
 from collections.abc import Iterable
 from datetime import datetime
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -20,8 +21,16 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.ids import IdSource, NetworkID
 from shoal.model.objects import Config, Network, Secret
 from shoal.model.spec.network import NetworkSpec, with_ipv6_option
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec_differences import differing_fields
 from shoal.model.validate.network import check_network
+
+
+class Payloads(NamedTuple):
+    """Secrets and configs with their contents."""
+
+    secrets: tuple[PayloadSpec, ...] = ()
+    configs: tuple[PayloadSpec, ...] = ()
 
 
 def network_changes(
@@ -82,6 +91,21 @@ def payload_changes(view: View, wanted: Secret | Config, sealer: Sealer) -> tupl
             Update(replace(same, replaced=False, labels=wanted.labels, updated_at=now))
         )
     return tuple(changes)
+
+
+def side_payload(
+    view: View, wanted: Secret | Config, sealer: Sealer
+) -> tuple[str, tuple[Change, ...]]:
+    """Find or create an object with this content, and leave its name to the present one."""
+    of_kind: Iterable[Secret | Config] = (
+        view.secrets() if isinstance(wanted, Secret) else view.configs()
+    )
+    for payload in of_kind:
+        if payload.name == wanted.name and _content(payload, sealer) == _content(
+            wanted, sealer
+        ):
+            return payload.id, ()
+    return wanted.id, (Create(replace(wanted, replaced=True)),)
 
 
 def _content(payload: Secret | Config, sealer: Sealer) -> tuple[bytes, str]:

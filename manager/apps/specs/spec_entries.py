@@ -1,6 +1,6 @@
 """Reads and changes the environment and the secrets of a service spec. Pure."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
@@ -37,21 +37,25 @@ def with_entries(spec: ServiceSpec, entries: Mapping[str, str | None]) -> Servic
 
 
 def with_current_payloads(
-    spec: ServiceSpec, secrets: Container[str], configs: Container[str] = ()
+    spec: ServiceSpec, secrets: Iterable[str], configs: Iterable[str] = ()
 ) -> ServiceSpec:
     """Clear the IDs of these secrets and configs, so that the planner resolves their names."""
+    names = (*(("secret", name) for name in secrets), *(("config", name) for name in configs))
+    return with_payload_ids(spec, dict.fromkeys(names, ""))
+
+
+def with_payload_ids(spec: ServiceSpec, ids: Mapping[tuple[str, str], str]) -> ServiceSpec:
+    """Point references to other objects, which are given by kind and name."""
     container = container_of(spec)
-    return with_container(
-        spec,
-        secrets=tuple(
-            replace(secret, secret_id="") if secret.secret_name in secrets else secret
-            for secret in container.secrets
-        ),
-        configs=tuple(
-            replace(config, config_id="") if config.config_name in configs else config
-            for config in container.configs
-        ),
+    secrets = (
+        replace(one, secret_id=ids.get(("secret", one.secret_name), one.secret_id))
+        for one in container.secrets
     )
+    configs = (
+        replace(one, config_id=ids.get(("config", one.config_name), one.config_id))
+        for one in container.configs
+    )
+    return with_container(spec, secrets=tuple(secrets), configs=tuple(configs))
 
 
 def secret_ids(spec: ServiceSpec) -> dict[str, str]:

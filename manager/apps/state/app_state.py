@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, in_order
 from manager.apps.files.uses import UseFinder
@@ -16,7 +17,7 @@ from manager.apps.records.value_marks import failed_settings, with_rollout_judge
 from manager.apps.records.versions import running_rollout
 from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.apps.specs.service_specs import named
-from manager.apps.state.settings import SettingsState, ValueReader
+from manager.apps.state.settings import Running, SettingsState, ValueReader
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
 from shoal.model.rollouts import AppRollout
@@ -81,6 +82,9 @@ def read_state(
         running={name: reader.of(specs[name], one.source) for name, one in release.items()},
         accepted={s.name: reader.of(s, sources.of(s)) for s in map(history.accepted, specs)},
     )
+    if settings.failed:
+        removed = _of_removed_services(sources, reader, settings)
+        settings = replace(settings, accepted={**removed, **settings.accepted})
     rollout = running_rollout(view, app)
     steps = rollout.services.items() if rollout is not None else ()
     return AppState(
@@ -95,6 +99,23 @@ def read_state(
         ),
         finder=finder,
     )
+
+
+def _of_removed_services(
+    sources: SourceHistory, reader: ValueReader, settings: SettingsState
+) -> dict[str, Running]:
+    """Return what removed services last ran in place of failed values, for their rollback."""
+    history, keys = sources.history, settings.failed - settings.kept().keys()
+    specs = {
+        name: spec
+        for version in history.worked()
+        for name, spec in version.services.items()
+        if name not in history.live
+    }
+    return {
+        name: {k: kept for k, kept in reader.of(spec, sources.of(spec)).items() if k in keys}
+        for name, spec in specs.items()
+    }
 
 
 def judged_history(

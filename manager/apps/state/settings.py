@@ -25,11 +25,13 @@ class Kept(Struct, frozen=True):
         entry: an earlier value. It is removed if the service has none from the settings, and
             its `value` is then the project's own, if `has_own`.
         mounted: the service's secrets, one of which a stored secret has yet to replace.
+        has_author: false if no record says who chose the value, as after an upgrade.
     """
 
     entry: Entry
     has_own: bool = False
     mounted: tuple[SecretReference, ...] = ()
+    has_author: bool = True
 
     @property
     def value(self) -> str | None:
@@ -114,7 +116,9 @@ class ValueReader:
         uses, applied, ids = self._finder.of(source, spec), source.applied, secret_ids(spec)
         used, service, app = uses.names, short_name(spec), app_of(spec.labels)
         for key, entry in self._entries.items():
-            is_named = not entry.is_removed and service in entry.services
+            is_named = service in (
+                entry.former_services if entry.is_removed else entry.services
+            )
             if key.kind == VARIABLE:
                 if is_named or key.name in used or key.name in applied.named_values:
                     found[key] = self._variable(key, spec, source, is_used=key.name in used)
@@ -135,18 +139,21 @@ class ValueReader:
             and (named is None or environment_of(spec).get(name) == entry_for(name, named))
         ):
             return None
-        entry = self._earlier(key, value, () if named is None else (service,))
+        kept = self._earlier(key, value, spec, is_named=named is not None)
         if not is_own:
-            return Kept(entry)
+            return kept
         project = source.project
         entry = replace(
-            entry,
+            kept.entry,
             is_removed=True,
             updated_by="a user",
             by_admin=not project.by_deployer,
             by_app_user=project.by_app_user,
         )
-        return Kept(entry, has_own=value is not None)
+        is_inherited = name in source.applied.inherited  # from another project
+        return replace(
+            kept, entry=entry, has_own=value is not None, has_author=not is_inherited
+        )
 
     def _secret(self, key: SettingKey, spec: ServiceSpec, source: ServiceSource) -> Kept | None:
         stored, service = self._entries[key], short_name(spec)
@@ -157,18 +164,25 @@ class ValueReader:
         # A rendered spec has no ID for a secret that it gets by its name.
         if identity in ("", stored.current) and was_named == (service in stored.services):
             return None
-        entry = self._earlier(key, identity, (service,) if was_named else ())
-        return Kept(entry, mounted=container_of(spec).secrets)
+        return self._earlier(key, identity, spec, is_named=was_named)
 
-    def _earlier(self, key: SettingKey, value: str | None, services: tuple[str, ...]) -> Entry:
-        entry = replace(
-            self._entries[key], value=value or "", is_removed=value is None, services=services
-        )
+    def _earlier(
+        self, key: SettingKey, value: str | None, spec: ServiceSpec, *, is_named: bool
+    ) -> Kept:
+        stored, mounted = self._entries[key], container_of(spec).secrets
+        services = (short_name(spec),) if is_named else ()
+        entry = replace(stored, value=value or "", is_removed=value is None, services=services)
+        if value in (None, stored.current):
+            return Kept(entry, mounted=mounted)
         if (author := self._authors.get(mark_of(key, value))) is None:
-            return entry
-        return replace(
-            entry, updated_by=author.name, by_admin=False, by_app_user=author.is_app_user
+            return Kept(entry, mounted=mounted, has_author=False)
+        entry = replace(
+            entry,
+            updated_by=author.name,
+            by_admin=author.is_admin,
+            by_app_user=author.is_app_user,
         )
+        return Kept(entry, mounted=mounted)
 
 
 def stale_services(running: Mapping[str, Running]) -> tuple[str, ...]:

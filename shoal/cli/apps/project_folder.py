@@ -50,13 +50,14 @@ class ProjectFolder:
         return await asyncio.to_thread(self.load_with, settings or SettingsList())
 
     def load_with(self, settings: SettingsList) -> Project:
-        stored = {variable.name: variable.value or "" for variable in settings.variables}
+        variables = {one.name: one for one in (*settings.variables, *settings.running)}
+        stored = {name: one.value for name, one in variables.items() if one.value is not None}
         options = replace(
             self._options,
             name=self._found.name,
             stored=stored,
             stored_secrets=frozenset(secret.name for secret in settings.secrets),
-            untrusted=frozenset(one.name for one in settings.variables if not one.by_admin),
+            untrusted=frozenset(name for name in stored if not variables[name].by_admin),
         )
         try:
             project = load_project(options, self._files)

@@ -44,10 +44,16 @@ class Setting(FullJSON, frozen=True, kw_only=True):
 
 
 class SettingsList(FullJSON, frozen=True, kw_only=True):
-    """An app's variables and secrets, sorted by name."""
+    """An app's variables and secrets, sorted by name.
+
+    Attributes:
+        running: with values only. A deploy uses them instead of the failed `variables` of these
+            names, which builds or mounts need. Without a value, it uses the project's own.
+    """
 
     variables: tuple[Setting, ...] = ()
     secrets: tuple[Setting, ...] = ()
+    running: tuple[Setting, ...] = ()
 
 
 class SettingsChange(SwarmJSON, frozen=True, kw_only=True):

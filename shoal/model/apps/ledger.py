@@ -45,10 +45,11 @@ class Attempt(Struct, frozen=True, gc=False):
 
 
 class Author(Struct, frozen=True, gc=False):
-    """The deployer who set a value."""
+    """Who set a value."""
 
     name: str
     is_app_user: bool
+    is_admin: bool = False
 
 
 class AppLedger(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -59,7 +60,7 @@ class AppLedger(KeyedObject, frozen=True, kw_only=True, gc=False):
         unanswered: by service, a version whose spec ran but did not respond.
         rolled_back_at: when the last update began whose automatic rollback is accounted for.
         judged: the `uid` of the last rollout whose failures are in `failed_values`.
-        authors: of deployers' values that are no longer stored, but may still run.
+        authors: of values that are no longer stored, but may still run.
     """
 
     table = "app-state"

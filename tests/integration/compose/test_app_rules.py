@@ -4,6 +4,7 @@ import asyncio
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
@@ -15,7 +16,8 @@ from manager.apps.status.history import history
 from manager.control.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.apps.ledger import AppLedger
-from shoal.model.changes import Delete, Group
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import FailedPrecondition
 from tests.integration.compose.settings_app import with_app
 from tests.unit.manager.apps.app_cluster import APP, after, project
@@ -56,6 +58,18 @@ async def docker_update(app, name, rollback="", seconds=60, **fields):
     request = ServiceUpdate(spec=spec, version=service.version, rollback=rollback)
     await app.operations.services.update(service.id, request, client_update)
     await asyncio.sleep(seconds)
+
+
+async def forget_ledger(app):
+    """Leave the records as 0.3 does, for which every update by docker has succeeded."""
+    memory = app.cluster.memory
+    updates = [
+        Update(replace(version, state=VersionState.DEPLOYED))
+        for version in memory.all_keyed(AppVersion, APP)
+        if version.source == ENGINE_API
+    ]
+    group = Group((Delete(memory.keyed(AppLedger, APP)), *updates))
+    await app.operations.writer.write(lambda: (group, None))
 
 
 async def lifecycle(app, kind, **options):
@@ -232,9 +246,7 @@ async def test_history_without_a_ledger_is_adopted(app):
     await app.set(DB="three")
     await deploy(app, "web:4")
     memory, before = app.cluster.memory, history(app.cluster.memory, APP)
-    await app.operations.writer.write(
-        lambda: (Group((Delete(memory.keyed(AppLedger, APP)),)), None)
-    )
+    await forget_ledger(app)
 
     assert history(memory, APP) == before
     assert not (await deploy(app, "web:4")).changed

@@ -1,0 +1,96 @@
+"""A value that runs in place of the stored one has the rights of its own author."""
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.common.engine_http.callers import acting_as
+from shoal.model.errors import PermissionDenied
+from tests.integration.compose.test_app_rules import forget_ledger
+from tests.integration.compose.test_kept_values import fail_web_with
+from tests.integration.compose.test_stored_secrets import (
+    DEPLOYER,
+    ON_NETWORK,
+    with_networks,
+    with_roles,
+)
+
+OF_ALL_APPS = replace(DEPLOYER, role="deployer")
+PLAIN = "services: {web: {image: 'web:1', environment: [KEY]}}"
+PRIVILEGED = PLAIN.replace("image", "cap_add: [NET_ADMIN], image")
+
+
+@with_roles
+async def test_admin_s_value_is_trusted_beside_a_deployer_s_pending_one(app):
+    await app.set(KEY="good")
+    await app.deploy(PRIVILEGED)
+    await app.deploy(PLAIN)
+    with acting_as(DEPLOYER):
+        await app.set(KEY="other", no_deploy=True)
+
+    await app.rollback(1)
+    assert app.env("web") == {"KEY": "good"}
+
+
+@with_roles
+async def test_value_of_an_unknown_author_gains_no_privileges(app):
+    await app.deploy(PRIVILEGED)
+    await app.deploy(PLAIN)
+    with acting_as(DEPLOYER):
+        await app.set(KEY="other")
+    await app.set(KEY="good", no_deploy=True)
+    await forget_ledger(app)
+
+    with pytest.raises(PermissionDenied, match="earlier value of the variable KEY"):
+        await app.rollback(1)
+
+
+@with_roles
+async def test_value_of_an_unknown_author_keeps_its_privileges(app):
+    await app.deploy(PRIVILEGED)
+    await app.deploy(PRIVILEGED.replace("web:1", "web:2"))
+    await app.set(KEY="good")
+    await app.set(KEY="other", no_deploy=True)
+    await forget_ledger(app)
+
+    await app.rollback(1)
+    assert app.env("web") == {"KEY": "good"}
+
+
+@with_roles
+async def test_value_of_an_unknown_author_reaches_no_other_app(app):
+    await with_networks(app)
+    await app.deploy(ON_NETWORK.replace("${NET:-shop_own}", "shop_own").replace("LEVEL", "NET"))
+    with acting_as(DEPLOYER):
+        await app.set(NET="blog_db")
+    await app.set(NET="shop_own", no_deploy=True)
+    await forget_ledger(app)
+
+    with pytest.raises(PermissionDenied, match="earlier value of the variable NET"):
+        await app.rollback(1)
+
+
+@with_roles
+async def test_admin_s_failed_secret_does_not_vouch_for_a_deployer_s_file(app):
+    def with_secret(text):
+        return text.replace("image", "secrets: [key], image") + "\nsecrets: {key: {file: key}}"
+
+    await app.deploy(PLAIN)
+    with acting_as(DEPLOYER):
+        await app.deploy(with_secret(PLAIN), {"key": "other"})
+    fail_web_with(app, "bad")
+    await app.set_secret(key=b"bad")
+
+    with pytest.raises(PermissionDenied, match="earlier value of the secret key"):
+        await app.deploy(with_secret(PRIVILEGED))
+
+
+@with_roles
+async def test_admin_s_deploy_does_not_vouch_for_the_value_that_it_keeps(app):
+    with acting_as(OF_ALL_APPS):
+        await app.deploy(PLAIN, shell={"KEY": "other"})
+    fail_web_with(app, "bad")
+    await app.set(KEY="bad")
+    await app.deploy(PLAIN.replace("web:1", "web:2"))
+
+    with pytest.raises(PermissionDenied, match="earlier value of the variable KEY"):
+        await app.deploy(PRIVILEGED)
