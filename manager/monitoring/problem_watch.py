@@ -15,6 +15,7 @@ from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
 from manager.monitoring.crash_loops import CrashLoops
 from manager.monitoring.host_usages import HostUsages
+from manager.monitoring.partial_apps import PartialApps
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost
@@ -56,6 +57,7 @@ class ProblemWatch:
         self._clock = clock
         self._outputs = TaskOutputs(agents, eager=eager)
         self._loops = CrashLoops(operations.audit)
+        self._partial = PartialApps(self._view)
         # Held during a diagnosis, so that a second caller reuses the result.
         self._looking = asyncio.Lock()
         self._sources: dict[ServiceID, object] = {}
@@ -132,6 +134,7 @@ class ProblemWatch:
                 loop_starts=self._loops.starts,
                 certificates=self._certificates,
                 routes=self._routes,
+                partial_apps=self._partial.found,
             )
             if len(suspects) < _MANY_SUSPECTS:
                 problems = diagnose(self._view, suspects, facts)
@@ -174,6 +177,7 @@ class ProblemWatch:
             else:
                 standings[service.id] = standing_of(view, service)
                 await asyncio.sleep(0)  # do not block the event loop in a large cluster
+        await self._partial.update()
         self.standings, self._sources = standings, sources
         self._revision, self._surroundings = revision, surroundings
         self._suspects = [standing for standing in standings.values() if not standing.is_calm]

@@ -15,7 +15,13 @@ from shoal.model.alerts import (
     Delivery,
 )
 from shoal.model.api.alerts import ChannelKind
-from shoal.model.api.problems import NEVER_ALERTED, Problem, ProblemKind, Severity
+from shoal.model.api.problems import (
+    NEVER_ALERTED,
+    PARTLY_UPDATED,
+    Problem,
+    ProblemKind,
+    Severity,
+)
 
 ALL = "all"
 RESOLVED = "resolved"
@@ -59,7 +65,7 @@ class Tracker:
         suffering = {
             name
             for problem in self.problems.values()
-            if problem.kind not in _RISKS
+            if problem.kind not in _RISKS and not problem.id.startswith(PARTLY_UPDATED)
             for name in problem.services
         }
         # Keep an alert firing while its service still has a problem, even with another cause.
@@ -67,6 +73,7 @@ class Tracker:
             cause
             for cause, alert in firing.items()
             if alert.kind not in (*_OF_HOSTS, *_RISKS)
+            and not cause.startswith(PARTLY_UPDATED)
             and suffering.intersection(alert.services)
         }
         changed = (self.problems.keys() ^ firing.keys()) - lasting

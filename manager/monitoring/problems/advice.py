@@ -4,6 +4,8 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from shlex import quote
 
+from msgspec.structs import replace
+
 from manager.apps.specs.readiness import PAUSED, update_state
 from manager.monitoring.problems.causes import Cause, memory_limit
 from manager.monitoring.problems.service_actions import ServiceActions
@@ -15,6 +17,8 @@ from manager.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.services import successor_name
 from shoal.model.api.shoal_routes import NODE_SET_AVAILABILITY
+from shoal.model.apps.settings import AppSettings, secret_name
+from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.constraints import first_unmet
 from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
@@ -105,7 +109,16 @@ def _against_failure(
     )
     if cause.kind is ProblemKind.WRONG_SECRET and cause.subject in secrets:
         successor = successor_name(cause.subject, {secret.name for secret in view.secrets()})
-        yield make.replace_secret(secrets[cause.subject], successor)
+        action, app = (
+            make.replace_secret(secrets[cause.subject], successor),
+            app_of(standing.service.spec.labels),
+        )
+        key = cause.subject.removeprefix(secret_name(app, ""))
+        if key != cause.subject and view.keyed(AppSettings, app) is not None:
+            action = replace(
+                action, command=f"shoal secret set {quote(key)} --app {quote(app)}"
+            )
+        yield action
     elif cause.kind is ProblemKind.WRONG_SECRET:
         yield make.edit("Add the secret", "--secret-add SECRET")
     elif cause.kind is ProblemKind.UNHEALTHY:

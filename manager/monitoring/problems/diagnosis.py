@@ -9,6 +9,7 @@ from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.service_state import Standing
@@ -63,6 +64,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *replication_problems(view),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
+        *partial_updates(view, facts, troubled),
         *canary_problems(view, facts, troubled),
         *services_at_max(view, facts, troubled),
         *cluster.store_problems(view, facts, full),

@@ -29,6 +29,14 @@ class TaskOutput(Struct, frozen=True, kw_only=True):
     has_check: bool = False
 
 
+class PartialApp(Struct, frozen=True, kw_only=True):
+    """`behind` has the keys of services; with `is_of_values`, they lack only a setting."""
+
+    behind: tuple[str, ...]
+    is_of_values: bool
+    since: datetime
+
+
 class Facts(Struct, frozen=True, kw_only=True):
     """Observed cluster state. If `quorum` is false, `now` is when the quorum was lost.
 
@@ -47,4 +55,5 @@ class Facts(Struct, frozen=True, kw_only=True):
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
     loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)
     certificates: Sequence[CertificateStatus] = ()
+    partial_apps: Mapping[str, PartialApp] = field(default_factory=dict)
     routes: Sequence[RouteProblem] = ()

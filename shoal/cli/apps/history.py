@@ -5,6 +5,7 @@ import argparse
 import msgspec
 
 from shoal.cli.apps.app_selection import add_app_argument, app_name
+from shoal.cli.apps.listings import print_lag
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -52,7 +53,7 @@ async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
                 str(entry.version),
                 ago(entry.created_at, now),
                 entry.source,
-                f"{entry.state} (current)" if entry.current else entry.state,
+                _state_text(entry),
                 "; ".join(entry.changes),
                 entry.person,
                 _commit_text(entry.commit),
@@ -60,7 +61,17 @@ async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
             for entry in entries
         ),
     )
+    for running in [entry for entry in entries if entry.current] or entries[-1:]:
+        if running.state not in ("unfinished", "held"):
+            print_lag(app, running.behind)
     return 0
+
+
+def _state_text(entry: HistoryEntry) -> str:
+    notes = ["current"] if entry.current else []
+    if entry.behind:
+        notes.append(f"behind: {', '.join(entry.behind)}")
+    return f"{entry.state} ({'; '.join(notes)})" if notes else entry.state
 
 
 def _commit_text(commit: Commit | None) -> str:

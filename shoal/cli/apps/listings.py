@@ -1,10 +1,10 @@
 """Prints an app's service status and a deploy's planned changes."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from shoal.cli.apps.canaries import state_text
 from shoal.cli.tables import print_table
-from shoal.model.api.apps import PlannedChange, ServiceStatus
+from shoal.model.api.apps import AppStatus, PlannedChange, ServiceStatus
 from shoal.model.formats.wording import counted
 
 
@@ -43,3 +43,16 @@ def _effects(change: PlannedChange) -> str:
         effects.append(f"no room for {counted(change.unplaced, 'task')}: {change.reason}")
     effects += (f"would not start: {obstacle}" for obstacle in change.obstacles)
     return "; ".join(effects)
+
+
+def with_lag(state: str, app: AppStatus) -> str:
+    """Add to an app's state that it is partly updated, if it is."""
+    return f"{state}; partly updated (behind: {', '.join(app.behind)})" if app.behind else state
+
+
+def print_lag(app: str, behind: Sequence[str]) -> None:
+    if behind:
+        print(
+            f"\n{app} is partly updated (behind: {', '.join(behind)}). Deploy again, roll back,"
+            f" or correct a failed value: `shoal status {app}` says which."
+        )

@@ -7,7 +7,7 @@ import msgspec
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
-from shoal.cli.apps.listings import addresses, print_services
+from shoal.cli.apps.listings import addresses, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
@@ -59,7 +59,13 @@ def _app_row(app: AppStatus) -> tuple[str, ...]:
     states = (
         ", ".join(sorted({short_state(service) for service in app.services})) or "no services"
     )
-    return app.name, str(app.version), f"{running}/{desired}", states, addresses(app.services)
+    return (
+        app.name,
+        str(app.version),
+        f"{running}/{desired}",
+        with_lag(states, app),
+        addresses(app.services),
+    )
 
 
 async def _show_app(client: Client, arguments: argparse.Namespace) -> int:

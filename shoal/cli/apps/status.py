@@ -8,7 +8,7 @@ import msgspec
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
-from shoal.cli.apps.listings import addresses, print_services
+from shoal.cli.apps.listings import addresses, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
 from shoal.cli.client.api import Client
@@ -100,6 +100,10 @@ def is_down(
 
 def app_state(app: AppStatus) -> str:
     """Sum up the services: `running`, `stopped`, `down: web`, `updating: web`."""
+    return with_lag(_state_of_services(app), app)
+
+
+def _state_of_services(app: AppStatus) -> str:
     if down := [service.name for service in app.services if service.down]:
         return f"down: {', '.join(down)}"
     names: dict[str, list[str]] = {}

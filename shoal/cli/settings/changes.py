@@ -1,13 +1,13 @@
 """What `shoal env` and `shoal secret` share: their options, their requests and their table."""
 
 import argparse
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
-from shoal.cli.apps.display import open_display
+from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.stored_settings import stored_settings
@@ -78,7 +78,16 @@ async def list_settings(client: Client, app: str) -> SettingsList:
 
 def services_text(setting: Setting) -> str:
     """Return a table's cell for the services that a setting reaches."""
+    state = "failed" if setting.failed else "pending"
     names = (
-        f"{name} (pending)" if name in setting.pending else name for name in setting.services
+        f"{name} ({state})" if name in setting.pending else name for name in setting.services
     )
     return ", ".join(names) or "none"
+
+
+def explain_failed(settings: Iterable[Setting]) -> None:
+    if names := ", ".join(setting.name for setting in settings if setting.failed):
+        say(
+            f"The stored value of {names} has failed, so deploys do not apply it. Set it again,"
+            " or retry it with `shoal env apply`."
+        )

@@ -16,6 +16,7 @@ from shoal.cli.client.command import run_with_client
 from shoal.cli.settings.changes import (
     add_change_arguments,
     add_command,
+    explain_failed,
     list_settings,
     send_change,
     services_text,
@@ -162,4 +163,5 @@ async def _print_variables(client: Client, arguments: argparse.Namespace) -> int
                 for variable in variables
             ),
         )
+        explain_failed(variables)
     return 0

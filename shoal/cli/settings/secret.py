@@ -13,6 +13,7 @@ from shoal.cli.client.command import run_with_client
 from shoal.cli.settings.changes import (
     add_change_arguments,
     add_command,
+    explain_failed,
     list_settings,
     send_change,
     services_text,
@@ -80,4 +81,5 @@ async def _print_secrets(client: Client, arguments: argparse.Namespace) -> int:
     else:
         rows = ((one.name, services_text(one), ago(one.updated_at, now)) for one in secrets)
         print_table(("NAME", "SERVICES", "UPDATED"), rows)
+        explain_failed(secrets)
     return 0

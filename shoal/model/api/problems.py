@@ -55,6 +55,8 @@ class ProblemKind(StrEnum):
     BACKUP_MISSING = "backup-missing"
 
 
+PARTLY_UPDATED = "partly-updated/"
+"""With an app's name, the ID of the problem that its services have different releases."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
 """Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 

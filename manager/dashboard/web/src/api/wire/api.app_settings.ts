@@ -28,6 +28,7 @@ export interface Setting {
   Services: string[];
   NamedServices: string[];
   Pending: string[];
+  Failed: boolean;
   UpdatedAt: string;
   UpdatedBy: string;
   ByAdmin: boolean;

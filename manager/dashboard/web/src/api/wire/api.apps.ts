@@ -47,6 +47,7 @@ export interface AppStatus {
   Name: string;
   Version?: number;
   Services?: ServiceStatus[];
+  Behind?: string[];
 }
 
 export interface ServiceStatus {
@@ -140,6 +141,8 @@ export interface HistoryEntry {
   FlagHosts?: Record<string, string>;
   Person?: string;
   Commit?: Commit | null;
+  Release?: number;
+  Behind?: string[];
 }
 
 export interface Commit {

@@ -5,6 +5,7 @@ import { hasRole } from "@/api/session";
 import type { ServiceRow } from "@/api/wire/api.live_state";
 import { sum } from "@/format";
 import { link } from "@/router";
+import { Badge } from "@/ui";
 import { ServiceState, worstFirst } from "@/views/services/states";
 
 export interface App {
@@ -39,7 +40,19 @@ export function worstService({ services }: App): ServiceRow | undefined {
 
 export function AppState(app: App) {
   const worst = worstService(app);
-  return worst ? <ServiceState service={worst} /> : null;
+  const isPartial = useLive().problems.some(({ ID }) => ID === `partly-updated/${app.name}`);
+  if (!worst) return null;
+  return (
+    <>
+      <ServiceState service={worst} />
+      {isPartial && (
+        <>
+          {" "}
+          <Badge tone="warn">partly updated</Badge>
+        </>
+      )}
+    </>
+  );
 }
 
 export function NewAppLink() {

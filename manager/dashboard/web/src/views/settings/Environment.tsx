@@ -36,16 +36,20 @@ export default function Environment(app: App) {
     <Loaded from={list}>
       {({ Variables: variables, Secrets: secrets }) => {
         const pending = [...new Set([...variables, ...secrets].flatMap(({ Pending }) => Pending))];
+        const failed = [...variables, ...secrets].filter(({ Failed }) => Failed).map(({ Name }) => Name);
+        const isDue = pending.length + failed.length > 0;
         return (
           <div class="settings">
             {/* Not `hidden`: that would also hide the open dialog, before the rollout has ended. */}
-            <div class={pending.length ? "row spread notice warn" : "boxless"}>
-              <span role="status" hidden={!pending.length}>
-                Stored changes have not reached {pending.join(", ")} yet.
+            <div class={isDue ? "row spread notice warn" : "boxless"}>
+              <span role="status" hidden={!isDue}>
+                {pending.length > 0 && `Stored changes have not reached ${pending.join(", ")} yet. `}
+                {failed.length > 0 &&
+                  `The value of ${failed.join(", ")} has failed, so deploys do not apply it. Correct it, or retry it with Apply.`}
               </span>
               <SettingsButton
                 app={app}
-                hidden={!pending.length}
+                hidden={!isDue}
                 label="Apply"
                 title="Apply the stored changes"
                 route={`${route}/variables`}
@@ -74,10 +78,14 @@ function columnsOf(
       title: "Used by",
       width: "14%",
       minor: true,
-      cell: ({ Services, Pending }) => (
+      cell: ({ Services, Pending, Failed }) => (
         <>
           {Services.join(", ") || <span class="muted">no service</span>}{" "}
-          {Pending.length > 0 && <Badge tone="warn">pending</Badge>}
+          {Failed ? (
+            <Badge tone="bad">failed</Badge>
+          ) : (
+            Pending.length > 0 && <Badge tone="warn">pending</Badge>
+          )}
         </>
       ),
     },

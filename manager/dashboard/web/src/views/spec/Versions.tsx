@@ -33,7 +33,16 @@ export function AppVersions({ app }: { app: string }) {
     { title: "Created", minor: true, cell: ({ CreatedAt }) => <Ago time={CreatedAt} /> },
   ];
   if (!history.data?.some(({ Commit }) => Commit)) columns.shift();
-  return <Versions name={app} route={route} home={link("stacks", app)} history={history} columns={columns} />;
+  return (
+    <Versions
+      name={app}
+      route={route}
+      home={link("stacks", app)}
+      history={history}
+      columns={columns}
+      hasDefault
+    />
+  );
 }
 
 export function ServiceVersions({ service: { ID, Name, App, Version } }: { service: ServiceRow }) {
@@ -55,7 +64,7 @@ export function ServiceVersions({ service: { ID, Name, App, Version } }: { servi
   );
 }
 
-type Entry = Pick<HistoryEntry, "Version" | "Current" | "Changes" | "State">;
+type Entry = Pick<HistoryEntry, "Version" | "Current" | "Changes" | "State" | "Behind" | "Release">;
 
 interface Props<T> {
   name: string;
@@ -63,12 +72,15 @@ interface Props<T> {
   home: string;
   history: Fetched<T[]>;
   columns: Column<T>[];
+  /** Offers version 0, for which the manager chooses as for `shoal rollback`. */
+  hasDefault?: boolean;
 }
 
-function Versions<T extends Entry>({ name, route, home, history, columns }: Props<T>) {
+function Versions<T extends Entry>({ name, route, home, history, columns, hasDefault }: Props<T>) {
   const [chosen, setChosen] = useState<{ version: number; preview: Preview }>();
   const compare = async (version: number) =>
     setChosen({ version, preview: await get(`${route}/versions/${version}/preview`) });
+  const target = chosen?.version || chosen?.preview.Requests[0]?.Body.Version;
   const close = () => {
     setChosen(undefined);
     history.reload();
@@ -90,6 +102,14 @@ function Versions<T extends Entry>({ name, route, home, history, columns }: Prop
   ];
   return (
     <>
+      {hasDefault && (history.data?.length ?? 0) > 1 && (
+        <div class="row spread">
+          <span class="muted">
+            A rollback restores a release. It keeps variables, secrets, domains and replicas.
+          </span>
+          <ActionButton label="Undo last deploy…" needs="deployer" run={() => compare(0)} />
+        </div>
+      )}
       <Loaded from={history}>
         {(entries) => (
           <Table
@@ -102,7 +122,7 @@ function Versions<T extends Entry>({ name, route, home, history, columns }: Prop
       </Loaded>
       {chosen && (
         <Review
-          title={`Roll back ${name} to version ${chosen.version}`}
+          title={target ? `Roll back ${name} to version ${target}` : `Roll back ${name}`}
           submit="Roll back"
           preview={chosen.preview}
           onClose={close}
@@ -113,12 +133,21 @@ function Versions<T extends Entry>({ name, route, home, history, columns }: Prop
   );
 }
 
-function Label({ entry: { Version, Current, State } }: { entry: Entry }) {
+function Label({ entry: { Version, Current, State, Behind, Release } }: { entry: Entry }) {
   return (
     <div class="row">
       <strong>v{Version}</strong>
       {Current && <Badge tone="good">current</Badge>}
-      {State && State !== "deployed" && <Badge tone={State === "failed" ? "bad" : "plain"}>{State}</Badge>}
+      {State && !["deployed", "partial"].includes(State) && (
+        <Badge tone={State === "failed" ? "bad" : "plain"}>{State}</Badge>
+      )}
+      {Behind?.length ? (
+        <>
+          <Badge tone="warn">partly updated</Badge>
+          <small class="muted">behind: {Behind.join(", ")}</small>
+        </>
+      ) : null}
+      {Release && Release !== Version ? <small class="muted">release of version {Release}</small> : null}
     </div>
   );
 }
