@@ -13,7 +13,6 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.commands.removal import AppRemover
-from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import missing_app
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
@@ -37,7 +36,6 @@ from shoal.model.api.apps import (
     Verdict,
 )
 from shoal.model.api.hosts import InventoryItem
-from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
@@ -57,7 +55,6 @@ class AppHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._files = KeptFiles(backend.operations, backend.clock)
 
     async def _deployer(self) -> "Deployer":
         """Import the deployer on first use; its code takes a megabyte of memory."""
@@ -136,10 +133,6 @@ class AppHandlers:
         except UnconfirmedRisks as error:
             return await ask_to_confirm(call, error.risks)
         rollout.email, notices = request.email or "", intent.app.notices
-        try:
-            await self._files.keep(app_owner(intent.app.name), request.written)
-        except ClusterError as error:  # the deploy has started and must continue
-            notices += (f"the dashboard will not show the original Compose files: {error}",)
         return await roll_out(call, rollout, notices)
 
     @handles(shoal_routes.APP_NOTE_FAILED_DEPLOY)

@@ -22,10 +22,11 @@ from manager.apps.commands.request_check import RequestCheck
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.masked_specs import has_driver_options, masked_spec
 from manager.apps.files.value_masks import ValueMasks
-from manager.apps.intents.kinds import Edit, Rollback
 from manager.apps.files.withheld import withheld_variables
+from manager.apps.intents.kinds import Edit, Rollback
 from manager.apps.plan.preview import difference, ingress_notices, preview
-from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.source_history import app_files
+from manager.apps.records.stored_compose_files import file_changes, read_files
 from manager.apps.records.versions import missing_app, stored_versions
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.values import restored_spec
@@ -34,6 +35,7 @@ from manager.apps.status.service_versions import kept_spec, spec_versions
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
 from manager.store.tables import Tables, tables_of
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
@@ -41,9 +43,10 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.apps import DeployRequest, RollbackRequest
 from shoal.model.api.problems import Request
 from shoal.model.api.services import AppEdit, Preview, Source
-from shoal.model.apps.compose_files import WrittenProject, app_owner, service_owner
+from shoal.model.apps.compose_files import WrittenProject, service_owner
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.changes import Group
 from shoal.model.defaults import image_of, image_registry
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.formats.numbers import parse_integer
@@ -59,7 +62,7 @@ class SourceHandlers:
         self._backend = backend
         self._operations = backend.operations
         self._view = backend.operations.memory
-        self._files = KeptFiles(backend.operations, backend.clock)
+        self._sealer = backend.operations.sealer
         self._ask_agent = partial(agent_http.get, backend.agents)
         self._deployer = Deployer(backend.operations, backend.clock, self._ask_agent)
         self._check = RequestCheck(backend.operations, self._deployer)
@@ -91,7 +94,7 @@ class SourceHandlers:
         if not (versions := stored_versions(self._view, app)):
             raise missing_app(self._view, app)
         notices = ("The app has no services. Roll back or deploy it again to edit this file.",)
-        kept = self._files.read(app_owner(app))
+        kept = app_files(self._view, self._sealer, app)
         if kept is None or _is_hidden(kept):
             specs = named(self._view, map(_visible, versions[-1].services.values()))
             return Source(text=await self._text(app, specs), notices=notices)
@@ -146,12 +149,10 @@ class SourceHandlers:
     @handles(shoal_routes.APP_EDIT)
     async def edit(self, call: Call) -> web.StreamResponse:
         request = await call.body(AppEdit)
-        editor, edit = await self._edited(call, request)
+        _, edit = await self._edited(call, request)
         timeout = timeout_of(call)
         intent = replace(edit.intent, ingress_email="", canary=request.canary)
         rollout = await self._deployer.begin(intent, timeout)
-        if edit.to_keep:
-            await self._files.keep(app_owner(editor.app), edit.to_keep)
         names = [short_name(spec) for spec in _specs(edit.intent.app)]
         verify = partial(self._check.send_verified, names=names, timeout=timeout)
         return await roll_out(call, rollout, edit.intent.app.notices, verify if names else None)
@@ -163,8 +164,14 @@ class SourceHandlers:
             raise Conflict(
                 f"this service is defined in the files of app {editor.app}: edit those"
             )
+
+        def decide() -> tuple[Group, None]:
+            owner, now = service_owner(editor.services[0].id), self._backend.clock.now()
+            changes = file_changes(self._view, self._sealer, owner, edit.to_keep, now)
+            return Group(changes, "Compose files kept"), None
+
         if edit.to_keep:
-            await self._files.keep(service_owner(editor.services[0].id), edit.to_keep)
+            await uninterrupted(self._operations.writer.write(decide))
         return call.empty(204)
 
     @handles(shoal_routes.SERVICE_VERSIONS)
@@ -177,7 +184,7 @@ class SourceHandlers:
         (service,) = await self._services(call)
         spec = _visible(kept_spec(self._view, service, call.parts["number"]))
         spec, notices = await asyncio.to_thread(
-            restored_spec, await self._copy(), self._operations.sealer, spec
+            restored_spec, await self._copy(), self._sealer, spec
         )
         shown = await self._preview_spec(service, spec)
         return call.json(replace(shown, notices=(*notices, *shown.notices)))
@@ -225,7 +232,7 @@ class SourceHandlers:
         services, app = await self._services(call), call.parts.get("app", "")
         today, outer = await self._copy(), app_of(services[0].spec.labels)
         if not app and not generated and outer:
-            kept, members = self._files.read(app_owner(outer)), today.services_of_app(outer)
+            kept, members = app_files(today, self._sealer, outer), today.services_of_app(outer)
             if kept and members and not _is_hidden(kept):
                 settings = await self._settings(today, outer, kept)
                 editor = await asyncio.to_thread(
@@ -233,7 +240,11 @@ class SourceHandlers:
                 )
                 if editor.has_written(services[0]):
                     return editor
-        kept = self._files.read(app_owner(app) if app else service_owner(services[0].id))
+        kept = (
+            app_files(today, self._sealer, app)
+            if app
+            else read_files(today, self._sealer, service_owner(services[0].id))
+        )
         generated = generated or _is_hidden(kept)
         settings = await self._settings(today, outer, None if generated else kept)
         return await asyncio.to_thread(
@@ -248,9 +259,7 @@ class SourceHandlers:
     ) -> EditorSettings:
         if not app:
             return EditorSettings()
-        found = await asyncio.to_thread(
-            editor_settings, copy, self._operations.sealer, app, kept
-        )
+        found = await asyncio.to_thread(editor_settings, copy, self._sealer, app, kept)
         withheld = (await withheld_variables(self._operations, app)).values
         stored = {n: value for n, value in found.variables.stored.items() if n not in withheld}
         values = {**found.applied.values, **dict.fromkeys(withheld)}
@@ -263,9 +272,7 @@ class SourceHandlers:
     async def _masks(self, app: str) -> ValueMasks:
         if self._view.keyed(AppSettings, app) is None:
             return ValueMasks()
-        return await asyncio.to_thread(
-            value_masks, await self._copy(), self._operations.sealer, app
-        )
+        return await asyncio.to_thread(value_masks, await self._copy(), self._sealer, app)
 
     async def _text(self, app: str, specs: Sequence[ServiceSpec]) -> str:
         """Generate a Compose file, in which stored variables are references."""
@@ -308,7 +315,7 @@ class SourceHandlers:
             image_registry(service.spec): login
             for service in services
             if service.spec.name in new
-            if (login := decode_auth(registry_auth_of(self._operations.sealer, service)))
+            if (login := decode_auth(registry_auth_of(self._sealer, service)))
         }
         request = DeployRequest(document={}, credentials=logins)
         pinner = ImagePinner(self._view, self._operations.me, self._ask_agent, request)

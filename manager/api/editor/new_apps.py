@@ -17,14 +17,12 @@ from manager.apps.files.pasted_project import PastedProject, read_pasted
 from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.preview import ingress_notices
 from manager.apps.records.settings import read_settings
-from manager.apps.records.stored_compose_files import KeptFiles
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import DeployEvent
 from shoal.model.api.new_apps import NewApp, NewAppPreview
-from shoal.model.apps.compose_files import app_owner
-from shoal.model.errors import ClusterError, Conflict
+from shoal.model.errors import Conflict
 
 
 class NewAppHandlers:
@@ -33,7 +31,6 @@ class NewAppHandlers:
     def __init__(self, backend: Backend) -> None:
         self._operations = backend.operations
         self._view = backend.operations.memory
-        self._files = KeptFiles(backend.operations, backend.clock)
         ask_agent = partial(agent_http.get, backend.agents)
         self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
         self._check = RequestCheck(backend.operations, self._deployer)
@@ -64,15 +61,8 @@ class NewAppHandlers:
         project = await self._project(app, request)
         intent = await self._intent(app, project, request)
         self._check_unused(app)  # finding the images took time
-        rollout, notices = (
-            await self._deployer.begin(intent, request.timeout),
-            intent.app.notices,
-        )
-        try:
-            await self._files.keep(app_owner(app), project.written)
-        except ClusterError as error:  # the deploy has started and must continue
-            notices += (f"the dashboard will not show the original Compose file: {error}",)
-        response, send = await lasting_stream(call, notices)
+        rollout = await self._deployer.begin(intent, request.timeout)
+        response, send = await lasting_stream(call, intent.app.notices)
 
         async def verify(event: DeployEvent) -> None:
             if (verdict := event.verdict) is None:

@@ -35,7 +35,7 @@ from manager.apps.records.observation import with_unanswered
 from manager.apps.records.rollback_choice import rollback_version
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.settings import read_settings
-from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.source_history import app_files
 from manager.apps.records.version_notes import noting
 from manager.apps.records.versions import current_specs
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
@@ -57,7 +57,6 @@ from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.apps import DeployRequest, Plan, Progress, RollbackRequest
-from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.ledger import FAILED
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
@@ -145,7 +144,7 @@ class Deployer:
     def _origin(self, app: str) -> ProjectOrigin | None:
         if (stored := self._memory.keyed(AppOrigin, app)) is not None:
             return stored.origin
-        return origin_of(KeptFiles(self._operations, self._clock).read(app_owner(app)))
+        return origin_of(app_files(self._memory, self._operations.sealer, app))
 
     async def with_volumes_checked(self, app: AppSpec) -> AppSpec:
         """Check external volumes, waiting one heartbeat for newly created ones."""

@@ -10,7 +10,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.edits import converted
 from manager.apps.intents.domains import new_domains, parse_domains, record_changes, web_service
 from manager.apps.intents.kinds import ChangeDomains
-from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import current_specs
 from manager.control.operations import Operations
 from manager.view import View
@@ -18,7 +18,7 @@ from shoal.common.clock import Clock
 from shoal.common.compose.without_folder import KeptReader
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.domains import DomainChange
-from shoal.model.apps.compose_files import WrittenProject, app_owner
+from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.domains import AddedDomain
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name
@@ -58,7 +58,7 @@ async def domain_change(
                 f"app {app} is not deployed: run `shoal deploy --domain {routes[0].text}`"
             )
         spec = web_service(specs, request.service)
-        kept = KeptFiles(operations, clock).read(app_owner(app))
+        kept = app_files(operations.memory, operations.sealer, app)
         added = new_domains(spec, routes, await asyncio.to_thread(_ports, kept, specs, spec))
         added = [replace(domain, by_admin=not caller_is_limited()) for domain in added]
 

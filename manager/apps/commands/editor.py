@@ -170,7 +170,7 @@ class Editor:
         if not is_own or after.project == before.project:
             return EditedFiles(intent, lines, None)
         after.project.encoded()  # raises if it is too large to store
-        return EditedFiles(intent, lines, after.project)
+        return EditedFiles(replace(intent, files=after.project), lines, after.project)
 
     def _texts(self, source: Source) -> dict[str, str]:
         given = {**source.others, self._shown.merged[0]: source.text}

@@ -16,6 +16,7 @@ from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.names import service_key
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.apps.versions import short_name
+from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.local_volumes import volume_warnings
 
 
@@ -52,9 +53,16 @@ def deploy_intent(view: View, app: AppSpec, request: DeployRequest) -> Deploy:
             " keep running, and --remove-orphans removes them"
         )
         notices += (notice,)
+    if (files := request.written) is not None:
+        try:
+            files.encoded()
+        except InvalidArgument as error:
+            files = None
+            notices += (f"the dashboard will not show the original Compose files: {error}",)
     forced = (request.services or names) if request.force_recreate else ()
     return Deploy(
         app=replace(with_services(app, services), notices=notices),
+        files=files,
         unchosen=tuple(other.spec for key, other in app.services.items() if key not in chosen),
         removed=orphans if request.remove_orphans else (),
         orphans=() if request.remove_orphans else orphans,

@@ -10,6 +10,7 @@ from manager.apps.records.settings import SettingKey
 from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.view import View
 from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import Commit, ProjectOrigin
 from shoal.model.changes import Change
 from shoal.model.spec.service import ServiceSpec
@@ -53,6 +54,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
 
     sources: Mapping[str, ServiceSource] = field(default_factory=dict)
     removed: tuple[str, ...] = ()
+    files: WrittenProject | None = None
     unchosen: tuple[ServiceSpec, ...] = ()
     orphans: tuple[str, ...] = ()
     forced: tuple[str, ...] = ()
@@ -66,8 +68,13 @@ class Deploy(_Request, frozen=True, kw_only=True):
 
 
 class Edit(_Request, frozen=True, kw_only=True):
-    """A new release from the stored specs, so no defaults are applied."""
+    """A new release from the stored specs, so no defaults are applied.
 
+    Attributes:
+        files: the app's edited Compose files; None keeps them.
+    """
+
+    files: WrittenProject | None = None
     sources: Mapping[str, ServiceSource] = field(default_factory=dict)
     removed: tuple[str, ...] = ()
 

@@ -52,12 +52,15 @@ def next_state(state: AppState, intent: Intent) -> AppState:
         case Edit():
             return replace(_released(state, intent), settings=settings.without_failed())
         case Rollback():
-            sources = state.sources.of_version(rollback_version(state.history, intent.version))
+            version = rollback_version(state.history, intent.version)
+            sources, files = state.sources.of_version(version), state.sources.files_of(version)
             release = {
                 n: ServiceRelease(one, sources[n]) for n, one in intent.app.services.items()
             }
             settings = replace(settings, running=settings.accepted)
-            return replace(state, release=release, settings=settings, stopped=frozenset())
+            return replace(
+                state, release=release, files=files, settings=settings, stopped=frozenset()
+            )
         case ChangeValues():
             return replace(state, settings=settings.with_pending(state.release))
         case ChangeDomains():
@@ -80,6 +83,7 @@ def _released(state: AppState, intent: Deploy | Edit) -> AppState:
             for name, service in specs.items()
             if name not in intent.removed
         },
+        files=intent.files if isinstance(intent, Deploy) else intent.files or state.files,
         scale={name: spec for name, spec in state.scale.items() if name not in services},
         stopped=state.stopped.difference(services if isinstance(intent, Deploy) else ()),
     )

@@ -427,7 +427,9 @@ class Planner:
         if version is not None and not isinstance(intent, Scale):
             facts = replace(history.facts(version), sources=(), stale=target.stale)
             history = history.with_version(version, facts)
-            self._apply(*state.sources.recording(version.number, target.sources, self._now))
+            self._apply(
+                *state.sources.recording(version.number, target.sources, state.files, self._now)
+            )
         if not isinstance(intent, Scale):  # which must work in a full store
             self._apply(*history_changes(self._view, history))
         is_idle = not changes and history.versions[-1].state is not VersionState.UNFINISHED

@@ -142,3 +142,9 @@ def nearest_sources(recorded: Collection[int], number: int) -> list[int]:
     """Return the versions whose sources stand in for those of one before 0.3, best first."""
     earlier = sorted((other for other in recorded if other <= number), reverse=True)
     return earlier or sorted(recorded)[:1]
+
+
+def last_changed_service(history: History, version: AppVersion) -> str:
+    """Return the service whose files were probably the app's in a version before 0.4."""
+    release = history.release(version)
+    return max(release, key=release.__getitem__, default="")

@@ -8,19 +8,22 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.records.adoption import most_similar, nearest_sources
+from manager.apps.records.adoption import last_changed_service, most_similar, nearest_sources
 from manager.apps.records.history import History
+from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
-from manager.apps.records.stored_compose_files import read_files
+from manager.apps.records.stored_compose_files import copy_for_old_managers, read_files
 from manager.store.encryption import Sealer
 from manager.view import View
-from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.compose_files import WrittenProject, app_owner
 from shoal.model.apps.settings import VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.spec.service import ServiceSpec
 
 _MAX_BYTES = 600 << 10
+_APP = ""
+"""In place of a service's name: the entry with the files that the editor shows."""
 
 Sources = Mapping[str, ServiceSource]
 """By the services' full names."""
@@ -62,16 +65,33 @@ class SourceHistory:
     def of_version(self, version: AppVersion) -> Sources:
         return {name: self._in_version(version, name) for name in version.services}
 
+    def files(self) -> WrittenProject | None:
+        """Return the app's Compose files: those of the running version, or else the newest."""
+        if kept := read_files(self._view, self._sealer, app_owner(self._app)):
+            return kept  # a manager before 0.4 may have written them last
+        version = self.history.current or self.history.numbered(self.history.last_number)
+        return self.files_of(version) if version is not None else None
+
+    def files_of(self, version: AppVersion) -> WrittenProject | None:
+        number = max(self.history.facts(version).sources, default=version.number)
+        if number in self._records and (own := self._entries(number).get(_APP)):
+            return own.project.written
+        name = last_changed_service(self.history, version)
+        return self._in_version(version, name).project.written if name else None
+
     def _in_version(self, version: AppVersion, name: str) -> ServiceSource:
         number = self.history.source_number(version, name)
         numbers = nearest_sources(self._numbers(), number) if number else []
-        found = (self._sources(other).get(name) for other in numbers)
+        found = (self._entries(other).get(name) for other in numbers)
         return next(filter(None, found), ServiceSource())
 
     def _numbers(self) -> list[int]:
         return sorted({*self._records, self._unrecorded} - {0})
 
     def _sources(self, number: int) -> Sources:
+        return {name: one for name, one in self._entries(number).items() if name != _APP}
+
+    def _entries(self, number: int) -> Sources:
         if number not in self._opened:
             self._opened[number] = self._open(number)
         return self._opened[number]
@@ -88,11 +108,17 @@ class SourceHistory:
             for name, (index, applied) in found.services.items()
         }
 
-    def recording(self, number: int, sources: Sources, now: datetime) -> list[Change]:
+    def recording(
+        self, number: int, sources: Sources, files: WrittenProject | None, now: datetime
+    ) -> list[Change]:
         """Return the changes that store a version's sources and drop those of gone versions."""
-        if number in self._records and self._sources(number) == sources:
+        same = (one.project for one in sources.values() if one.project.written == files)
+        entries = {**sources, _APP: ServiceSource(next(same, DeployedProject(files)))}
+        changes = list(copy_for_old_managers(self._view, self._sealer, self._app, files, now))
+        if number not in self._records or self._entries(number) != entries:
+            changes.append(self._storing(number, entries, now))
+        if not changes:
             return []
-        changes = [self._storing(number, sources, now)]
         if self._unrecorded not in (0, number):
             changes.append(
                 self._storing(self._unrecorded, self._sources(self._unrecorded), now)
@@ -114,6 +140,10 @@ class SourceHistory:
                 id=identity, created_at=now, updated_at=now, number=number, sealed_text=sealed
             )
         )
+
+
+def app_files(view: View, sealer: Sealer, app: str) -> WrittenProject | None:
+    return SourceHistory(view, sealer, read_history(view, app)).files()
 
 
 def _packed(sources: Sources) -> bytes:

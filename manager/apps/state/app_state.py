@@ -20,6 +20,7 @@ from manager.apps.specs.service_specs import named
 from manager.apps.state.settings import Running, SettingsState, ValueReader
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
+from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 
@@ -40,6 +41,7 @@ class AppState(Struct, frozen=True, kw_only=True):
 
     Attributes:
         release: in the order of `depends_on`.
+        files: the Compose files of that release, which the editor shows.
         scale: for each service, a spec whose replicas it gets. One that is missing gets those
             of its release.
         sources: has the history: earlier releases, overrides, and whether they worked.
@@ -47,6 +49,7 @@ class AppState(Struct, frozen=True, kw_only=True):
     """
 
     release: Mapping[str, ServiceRelease]
+    files: WrittenProject | None
     settings: SettingsState
     scale: Mapping[str, ServiceSpec]
     stopped: frozenset[str]
@@ -89,6 +92,7 @@ def read_state(
     steps = rollout.services.items() if rollout is not None else ()
     return AppState(
         release=release,
+        files=sources.files(),
         settings=settings,
         scale=specs,
         stopped=frozenset(s.spec.name for s in services if is_stopped(view, s)),

@@ -8,14 +8,12 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.settings import SECRET, VARIABLE
-from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.specs.spec_entries import container_of, environment_of
 from manager.control.secrets_and_configs import secret_bytes
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.model.api.app_settings import SecretsChange, Setting, VariablesChange
 from shoal.model.api.apps import DeployEvent, Verdict
-from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.records import ProjectOrigin
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 
@@ -52,7 +50,6 @@ class SettingsApp:
         verdict = await self.cluster.deploy(
             project.document, variables=project.variables, origin=ORIGIN, **request
         )
-        await KeptFiles(self.operations, self.clock).keep(app_owner(APP), project.written)
         self.notices = "\n".join((*project.warnings, self.cluster.notices))
         return verdict
 

@@ -5,8 +5,6 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from manager.apps.records.stored_compose_files import KeptFiles
-from shoal.model.apps.compose_files import app_owner
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.errors import InvalidArgument
 from tests.integration.compose.test_kept_files import Shop
@@ -42,9 +40,11 @@ async def deployed(cluster: AppCluster) -> BindProject:
     app = BindProject(cluster)
     app.folder = {".": Local("code"), "./uploads": Local("logo", "photos")}
     origin = ProjectOrigin(directory=folder)
-    assert (await app.deploy(project.document, files=project.files, origin=origin)).succeeded
-    manager = cluster.manager
-    await KeptFiles(manager.operations, manager.clock).keep(app_owner(APP), project.written)
+    assert (
+        await app.deploy(
+            project.document, files=project.files, origin=origin, written=project.written
+        )
+    ).succeeded
     return app
 
 

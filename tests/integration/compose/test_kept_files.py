@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.intents.kinds import Edit
-from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.source_history import app_files
 from shoal.cli.compose.project import Project
 from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.apps.compose_files import ComposeFiles, app_owner
+from shoal.model.apps.compose_files import ComposeFiles
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.task import ContainerSpec
@@ -73,16 +73,19 @@ def loaded(files: Mapping[str, str]) -> Project:
 class Shop:
     def __init__(self, cluster: AppCluster) -> None:
         self._cluster = cluster
-        self._files = KeptFiles(cluster.manager.operations, cluster.manager.clock)
+        self._sealer = cluster.manager.sealer
 
     async def deploy(self) -> "Shop":
         project = loaded(FILES)
-        assert (await self._cluster.deploy(project.document, files=project.files)).succeeded
-        await self._files.keep(app_owner(APP), project.written)
+        assert (
+            await self._cluster.deploy(
+                project.document, files=project.files, written=project.written
+            )
+        ).succeeded
         return self
 
     def editor(self, *, generated: bool = False) -> Editor:
-        view, kept = self._cluster.memory, self._files.read(app_owner(APP))
+        view, kept = self._cluster.memory, app_files(self._cluster.memory, self._sealer, APP)
         return Editor(view, list(view.services_of_app(APP)), APP, kept, generated=generated)
 
     def edit(self, old: str, new: str, *, generated: bool = False) -> Edit:
@@ -94,8 +97,6 @@ class Shop:
     async def apply(self, old: str, new: str, *, generated: bool = False) -> None:
         edit = self.edit(old, new, generated=generated)
         assert (await self._cluster.roll_out(edit.intent, 0)).succeeded
-        if edit.to_keep:
-            await self._files.keep(app_owner(APP), edit.to_keep)
 
     def container(self, name: str) -> ContainerSpec:
         return self._cluster.service(name).spec.task_template.container_spec or ContainerSpec()

@@ -4,11 +4,10 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.editor_settings import editor_settings
-from manager.apps.records.stored_compose_files import KeptFiles
+from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import stored_versions
 from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
-from shoal.model.apps.compose_files import app_owner
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP
 
@@ -36,7 +35,7 @@ async def deployed(app: SettingsApp) -> None:
 
 
 def editor_of(app: SettingsApp, *, generated: bool = False) -> Editor:
-    view, kept = app.cluster.memory, KeptFiles(app.operations, app.clock).read(app_owner(APP))
+    view, kept = app.cluster.memory, app_files(app.cluster.memory, app.operations.sealer, APP)
     settings = editor_settings(view, app.operations.sealer, APP, None if generated else kept)
     services = list(view.services_of_app(APP))
     return Editor(view, services, APP, kept, generated=generated, settings=settings)
@@ -49,8 +48,6 @@ async def edit(app: SettingsApp, old: str, new: str, *, generated: bool = False)
     change = editor.edit(replace(source, text=source.text.replace(old, new)))
     assert "hush" not in repr((source, change.difference))
     assert (await app.cluster.roll_out(change.intent, 0)).succeeded
-    if change.to_keep:
-        await KeptFiles(app.operations, app.clock).keep(app_owner(APP), change.to_keep)
 
 
 @with_app

@@ -4,12 +4,11 @@ import asyncio
 
 import pytest
 
-from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.records.versions import stored_versions
 from manager.control.wait_until import wait_until
 from manager.store.codec import encode_object
 from shoal.model.api.app_settings import VariablesChange
-from shoal.model.apps.compose_files import app_owner
+from shoal.model.apps.compose_files import ComposeFiles
 from shoal.model.apps.settings import AppSettings, VersionSources
 from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
@@ -411,7 +410,7 @@ async def test_app_of_an_earlier_release_takes_variables_also_in_rollbacks(app: 
     records = tuple(map(Delete, app.cluster.memory.all_keyed(VersionSources)))
     await app.operations.writer.write(lambda: (Group(records), None))
     await app.set(PASSWORD="new")
-    await KeptFiles(app.operations, app.clock).keep(app_owner(APP), None)
+    await app.cluster.manager.write(*map(Delete, app.cluster.memory.all_keyed(ComposeFiles)))
     await app.rollback(1)
     assert app.container("db").args == ("--requirepass", "new")
 

@@ -9,7 +9,6 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.domain_edit import domain_change
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.settings_rollout import SettingsRollout
-from manager.apps.records.stored_compose_files import KeptFiles
 from manager.apps.status import domains as listing
 from manager.apps.status.history import history
 from manager.monitoring.problems.domains import unserved_domains
@@ -18,7 +17,7 @@ from shoal.common.compose.without_folder import KeptReader
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.api.domains import DomainChange
-from shoal.model.apps.compose_files import WrittenProject, app_owner
+from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.records import Commit
 from shoal.model.compose.domain_key import with_flag_domain
@@ -64,9 +63,6 @@ async def deploy_text(cluster: AppCluster, text: str) -> WrittenProject:
     for service in document["services"].values():
         service["networks"] = {"default": None}
     await cluster.deploy(document, written=written)
-    await KeptFiles(cluster.manager.operations, cluster.manager.clock).keep(
-        app_owner(APP), written
-    )
     return written
 
 
