@@ -10,14 +10,17 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from manager.apps.records.adoption import adopted_history
 from manager.apps.records.app_records import AppRecords
-from manager.apps.records.history_store import read_history
+from manager.apps.records.history_store import history_changes, read_history
+from manager.apps.records.overrides import with_confirmed
 from manager.apps.records.version_notes import noting
 from manager.apps.records.versions import stored_versions
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of
 from shoal.model.audit import Caller
 from shoal.model.changes import Change
@@ -72,6 +75,17 @@ class VersionRecorder:
         is_from_stack_file = batch is not None and batch.pause == STACK_PAUSE_SECONDS
         if not is_from_stack_file or current_caller().via == "dashboard":
             await AppRecords(self._operations, self._clock, app).record_edits([(before, after)])
+        elif is_same_spec(before, after):
+            await self._confirm(app, after.name)
+
+    async def _confirm(self, app: str, service: str) -> None:
+        def decide() -> Sequence[Change]:
+            stored = adopted_history(self._memory, app)
+            history = with_confirmed(stored, service)
+            return () if history is stored else history_changes(self._memory, history)
+
+        if decide():
+            await AppRecords(self._operations, self._clock, app).write(decide)
 
     async def after_write(self, spec: ServiceSpec | None) -> None:
         """Record the caller as the author of the version that the write has changed."""

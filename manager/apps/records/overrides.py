@@ -3,7 +3,7 @@
 It counts as one more version, which is stored just before the app's next change.
 """
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -29,9 +29,31 @@ def with_overrides(view: View, history: History) -> History:
     if rolled_back:
         history = history.with_ledger(rolled_back_at=max(rolled_back.values()))
     changed = [service for service in services if _is_changed(history, service)]
+    confirmed = history.facts(history.versions[-1]).confirmed if history.versions else ()
     if changed or (services and _has_removals(view, history)):
         history = _with_version(view, history, changed, sorted(rolled_back))
+    if confirmed:
+        history = _without_behind(history, set(confirmed) - rolled_back.keys())
     return history.with_attempt(FAILED) if rolled_back else history
+
+
+def with_confirmed(history: History, name: str) -> History:
+    """Note that a stack file has a service as it runs, so that it is behind no longer."""
+    for last in history.versions[-1:]:
+        facts = history.facts(last)
+        if name in facts.behind or last.state is VersionState.FAILED:
+            confirmed = tuple(sorted({*facts.confirmed, name}))
+            return history.with_version(last, replace(facts, confirmed=confirmed))
+    return history
+
+
+def _without_behind(history: History, names: Container[str]) -> History:
+    last = history.versions[-1]
+    behind = tuple(name for name in history.facts(last).behind if name not in names)
+    history = history.with_version(
+        last, replace(history.facts(last), behind=behind, confirmed=())
+    )
+    return history if behind else history.with_ledger(attempt=None)
 
 
 def _was_written(version: AppVersion) -> bool:

@@ -13,6 +13,7 @@ from manager.apps.render.target import Target
 from manager.apps.render.trust import confined_setting, unattributed_setting, untrusted_setting
 from manager.apps.specs.service_specs import named
 from manager.apps.specs.shared_objects import Payloads
+from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
 from manager.apps.state.app_state import AppState, judged_history, read_state
 from manager.store.encryption import Sealer
 from manager.view import View
@@ -92,7 +93,11 @@ def restored_spec(
     refresher, source = Refresher(view, state, state.sources.running()), state.sources.of(spec)
     kept = KeptSettings(view, refresher, "that version")
     result = refresher.refresh(restored, source, [restored], is_old=True)
-    return kept.applied_to(restored, source, result), list(kept.notices())
+    safe = kept.applied_to(restored, source, result)
+    # By its name, a secret or config with a variable would have the stored value.
+    running = payload_ids(state.history.accepted(spec.name))
+    ids = {key: own or running.get(key, "") for key, own in payload_ids(safe).items()}
+    return with_payload_ids(safe, ids), list(kept.notices())
 
 
 def _with_results(

@@ -44,6 +44,12 @@ def with_current_payloads(
     return with_payload_ids(spec, dict.fromkeys(names, ""))
 
 
+def payload_ids(spec: ServiceSpec) -> dict[tuple[str, str], str]:
+    """Return the IDs of the spec's secrets and configs, by kind and name."""
+    configs = {("config", one.config_name): one.config_id for one in container_of(spec).configs}
+    return configs | {("secret", name): found for name, found in secret_ids(spec).items()}
+
+
 def with_payload_ids(spec: ServiceSpec, ids: Mapping[tuple[str, str], str]) -> ServiceSpec:
     """Point references to other objects, which are given by kind and name."""
     container = container_of(spec)

@@ -26,6 +26,8 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
         stale: the services that lack a value that others have.
         unproven: the services whose release has not been seen to work.
         awaited: those of them that an Engine API client has changed in this version.
+        confirmed: services that were behind, and that `docker stack deploy` has since written
+            unchanged, before another version was stored.
     """
 
     created_at: datetime
@@ -35,6 +37,7 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
     stale: tuple[str, ...] = ()
     unproven: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
+    confirmed: tuple[str, ...] = ()
 
 
 class Attempt(Struct, frozen=True, gc=False):

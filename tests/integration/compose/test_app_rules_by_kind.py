@@ -7,8 +7,13 @@ import pytest
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.commands.version_recorder import VersionRecorder
+from manager.apps.rollout.scaling import client_update
+from manager.control.services import ServiceUpdate
 from shoal.model.errors import ResourceExhausted
 from shoal.model.spec.secrets_and_configs import PayloadSpec
+from shoal.model.spec.service import ServiceSpec, UpdateConfig
+from shoal.model.spec.task import ContainerSpec, TaskSpec
+from shoal.model.stack_labels import APP_LABEL
 from tests.integration.compose.settings_app import with_app
 from tests.integration.compose.test_app_rules import (
     behind,
@@ -138,3 +143,70 @@ def test_adopted_docker_update_is_a_rollback_target_only_if_it_worked(hotfix, re
         assert web(app) == target
 
     with_app(test)()
+
+
+async def stack_deploy(app, action, **images):
+    """Send the requests of `docker stack deploy`, with this `failure_action`."""
+    recorder, services = VersionRecorder(app.operations, app.clock), app.operations.services
+    recorder.listed([f"{APP_LABEL}=shop"])
+    for name, image in images.items():
+        spec = ServiceSpec(
+            name=f"shop_{name}",
+            labels={APP_LABEL: "shop"},
+            task_template=TaskSpec(container_spec=ContainerSpec(image=image)),
+            update_config=UpdateConfig(failure_action=action),
+        )
+        await recorder.before_write(spec)
+        if (present := app.cluster.memory.service_named(spec.name)) is None:
+            await services.create(spec)
+        else:
+            request = ServiceUpdate(spec=spec, version=present.version)
+            before, after = await services.update(present.id, request, client_update)
+            await recorder.after_update(before.spec, after)
+    await asyncio.sleep(30)
+
+
+@pytest.mark.parametrize("is_adopted", [False, True])
+@pytest.mark.parametrize("action", ["pause", "rollback", "continue"])
+def test_half_failed_stack_deploy_is_rolled_back_as_a_whole(action, is_adopted):
+    async def test(app):
+        for number in (1, 2, 2):
+            await stack_deploy(app, action, web=f"web:{number}", db=f"db:{number}")
+        await stack_deploy(app, action, web="web:3", db="crash")
+        if is_adopted:
+            await forget_ledger(app)
+
+        for number in (2, 1):
+            assert (await app.rollback()).succeeded
+            assert app.cluster.images() == {"web": f"web:{number}", "db": f"db:{number}"}
+
+    with_app(test)()
+
+
+@with_app
+async def test_successful_stack_deploy_is_a_whole_release(app):
+    await stack_deploy(app, "rollback", web="web:1", db="db:1")
+    await stack_deploy(app, "rollback", web="web:2", db="crash")
+    assert behind(app) == ("db",)
+    for number in (3, 4):
+        await stack_deploy(app, "rollback", web=f"web:{number}", db="db:1")
+
+    assert behind(app) == ()
+    await app.rollback()
+    assert web(app) == "web:3"
+
+    await stack_deploy(app, "rollback", web="web:5", db="crash")
+    await stack_deploy(app, "rollback", web="web:5", db="db:1")
+    assert behind(app) == ()
+    await app.rollback()
+    assert web(app) == "web:3"
+
+
+@with_app
+async def test_failed_deploys_push_no_release_out(app):
+    await deploy(app, "web:1")
+    for number in range(11):
+        await deploy(app, f"web:{number + 2}", "crash")
+
+    await app.rollback()
+    assert web(app) == "web:1"

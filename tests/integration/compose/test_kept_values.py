@@ -2,6 +2,8 @@
 
 import pytest
 
+from manager.apps.render.values import restored_spec
+from manager.apps.specs.service_specs import resolved
 from manager.apps.specs.spec_entries import container_of
 from manager.control.secrets_and_configs import secret_bytes
 from shoal.model.api.app_settings import SecretsChange
@@ -11,6 +13,7 @@ from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.states import TaskState
 from tests.integration.compose.settings_app import with_app
 from tests.integration.compose.test_app_rules import behind, web
+from tests.integration.compose.test_settings_in_editor import edit
 
 SHOP = """
 services:
@@ -92,6 +95,8 @@ def test_pending_and_failed_values_stay_where_they_are(way):
             assert (values(app), behind(app)) == (["good", "bad"], ("web",))
             assert "has failed" in app.notices
         await deploy(app, way, 3)
+        await edit(app, "web:3", "web:4")
+        assert values(app) == ["good", "bad"]
         await store(app, way, "new")
         assert (values(app), behind(app)) == (["new", "new"], ())
 
@@ -145,3 +150,29 @@ async def test_failed_variable_is_refused_in_a_new_mount(app):
 
     with pytest.raises(FailedPrecondition, match="value of KEY has failed"):
         await app.deploy(compose % "'/${KEY}'")
+
+
+@with_app
+async def test_changed_config_gets_the_value_of_each_service(app):
+    way = "stored variable in a config"
+    await deploy_twice(app, way)
+    fail_web_with(app, "bad")
+    await store(app, way, "bad")
+
+    await app.deploy(SHOP % (2, CONFIG, 2, CONFIG, "configs: {key: {content: '${KEY}!'}}"))
+    assert values(app) == ["good!", "bad!"]
+
+
+@pytest.mark.parametrize("way", ["stored variable in a file", "stored variable in a config"])
+def test_restored_spec_gets_the_running_content(way):
+    async def test(app):
+        await deploy_twice(app, way)
+        old, memory = app.cluster.service("web").spec, app.cluster.memory
+        await store(app, way, "better")
+        fail_web_with(app, "bad")
+        await store(app, way, "bad")
+
+        spec, _ = restored_spec(memory, app.operations.sealer, old)
+        assert value_in(app, resolved(memory, spec, None)) == "better"
+
+    with_app(test)()

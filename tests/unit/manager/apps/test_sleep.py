@@ -278,3 +278,12 @@ async def test_added_domain_is_the_route_and_cannot_be_removed(cluster: AppClust
     assert (await cluster.deploy(project(web={"image": "web", **SCALE}))).succeeded
     with pytest.raises(ClusterError, match="it has no route"):
         await change(cluster, remove=("shop.test",))
+
+
+@staged
+async def test_rollback_of_a_sleeping_service_finds_the_release_before(shop: Staging) -> None:
+    for image in ("web:1", "web:2"):
+        await shop.put_to_sleep(sleeper(image))
+
+    assert (await shop.cluster.rollback()).succeeded
+    assert shop.cluster.images()["web"] == "web:1"
