@@ -42,6 +42,7 @@ KINDS = {
 }
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", KINDS)
 def test_rollback_finds_the_releases_that_worked(kind):
     image, keys = KINDS[kind]
@@ -166,6 +167,7 @@ async def stack_deploy(app, action, **images):
     await asyncio.sleep(30)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("is_adopted", [False, True])
 @pytest.mark.parametrize("action", ["pause", "rollback", "continue"])
 def test_half_failed_stack_deploy_is_rolled_back_as_a_whole(action, is_adopted):
