@@ -273,3 +273,44 @@ def test_containers_of_docker_run_are_listed_with_their_node(
         )
     finally:
         cluster.docker("w1", "rm", "-f", "loner")
+
+
+@pytest.mark.release
+def test_change_asks_before_it_ends_a_deploy_and_the_partial_update_is_undone(
+    cluster: Cluster, deploy: Callable[[str], None], dashboard: Dashboard
+) -> None:
+    deploy("half")
+    dashboard.expect_errors(f"status of 409.*/spec|{GONE}")
+    dashboard.go("/stacks/half/spec")
+    job = "{image: busybox:latest, init: true, command: [sleep, '3600']}"
+    waits = "depends_on: {migrate: {condition: service_completed_successfully}}"
+    dashboard.edit("  box:", f"  migrate: {job}\n  box:\n    {waits}\n    hostname: new")
+    dashboard.press("Review changes")
+    dashboard.dialog.locator("[type=submit]").click()
+    expect(dashboard.dialog).to_contain_text("for migrate", timeout=SLOW_MS)
+    dashboard.press("Hide")
+
+    questions = []
+    dashboard.page.once(
+        "dialog", lambda asked: (questions.append(asked.message), asked.accept())
+    )
+    dashboard.go("/services/half_migrate/spec")
+    dashboard.press("Show deployed state")
+    expect(dashboard.main.get_by_role("button", name="Show original files")).to_be_visible()
+    dashboard.edit("3600", "1")
+    act(dashboard, "Review changes")
+    assert "ends the deploy of version 2 of half, so box will not" in questions[0]
+
+    dashboard.go("/stacks/half")
+    expect(dashboard.main.get_by_role("article", name="half is partly updated")).to_be_visible()
+    for command in ("status", "history"):
+        assert "partly updated (behind: box)" in shoal(cluster, command, "half")
+    dashboard.follow("Roll back the app")
+    expect(dashboard.row("current")).to_contain_text("behind: box")
+    dashboard.press("Undo last deploy…")
+    expect(dashboard.dialog).to_contain_text("Roll back half to version 1")
+    dashboard.submit(SLOW_MS)
+    expect(dashboard.main.get_by_text("partly updated")).to_have_count(0)
+    dashboard.go("/stacks/half/spec")
+    dashboard.press("Discard")  # the draft of the edit that was ended
+    expect(dashboard.page.get_by_role("textbox", name="Compose file")).to_have_value(KEEPER)

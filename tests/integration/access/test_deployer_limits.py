@@ -125,3 +125,16 @@ async def test_deployer_domain_does_not_enable_the_ingress(port: Port) -> None:
     async with port.http.post(url, ssl=deployer) as answer:
         assert "an admin must run `shoal ingress on`" in await answer.text()
     assert not (await port.root.get("/shoal/v1/ingress"))["Configured"]
+
+
+async def test_deployer_s_new_spec_for_one_service_is_checked(port: Port) -> None:
+    deployer = await port.certificate("deployer")
+    bind = [{"Type": "bind", "Source": "/srv", "Target": "/srv"}]
+    for name, labels in (("shop_web", {APP: "shop"}), ("single", {})):
+        await port.as_root("POST /services/create", named(name, labels))
+        route = f"POST /shoal/v1/services/{name}/spec?base=1"
+        assert (await port.ask(route, deployer, named(name, labels, Mounts=bind)))[0] == 403
+        for status in (204, 409):
+            assert (await port.ask(route, deployer, named(name, labels, Env=["A=b"])))[
+                0
+            ] == status

@@ -14,8 +14,10 @@ from shoal.model.api.services import ServiceChange
 from shoal.model.apps.versions import EDIT
 from shoal.model.defaults import replicas_of
 from shoal.model.errors import Conflict
-from tests.integration.compose.settings_app import with_app
+from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP
+from tests.unit.manager.apps.canary_cluster import with_canaries
+from tests.unit.manager.apps.test_canaries import held
 
 SHOP = """
 services:
@@ -146,3 +148,20 @@ async def test_replaced_secret_is_the_stored_one(app):
     assert app.secrets("web") == {"key": b"right"}
     await app.set_secret(key=b"later")
     assert app.secrets("web") == {"key": b"later"}
+
+
+@with_canaries
+async def test_fix_ends_a_held_canary_only_if_forced_and_gets_none_itself(cluster):
+    assert (await held(cluster)).is_held
+    app, more = SettingsApp(cluster.shop), ServiceChange(limit_memory="1G")
+    await fixes(app).change(ServiceChange(replicas=4))
+    for request in (fixes(app).restart(), fixes(app).change(more)):
+        with pytest.raises(Conflict, match="ends the canary of version 2"):
+            await request
+    await asyncio.sleep(30)
+    assert cluster.shop.versions()[2] == "held"
+    await fixes(app, force=True).change(more)
+    await asyncio.sleep(120)
+    assert (cluster.names(), cluster.shop.images()["web"]) == ({"web"}, "old")
+    assert cluster.shop.versions() == {1: "deployed", 2: "superseded", 3: "deployed"}
+    assert {canary.app_version for canary in cluster.writes} == {2}

@@ -20,6 +20,7 @@ export interface CanaryOptions {
 export interface SettingsList {
   Variables: Setting[];
   Secrets: Setting[];
+  Running: Setting[];
 }
 
 export interface Setting {
