@@ -112,7 +112,7 @@ def make_history(shop: App, blog: App, has_settings: bool) -> None:
 def check_adopted(shop: App, blog: App, containers: dict[str, str], db: str) -> None:
     assert "No changes" in blog.shoal("deploy")
     assert (shop.behind(), blog.behind()) == (["worker"], [])
-    assert "partial" in shop.shoal("history")
+    assert "partly updated (behind: worker)" in shop.shoal("history")
     assert shop.cluster.containers() == containers
     blog.shoal("rollback")
     assert blog.runs() == "hotfix one info"
