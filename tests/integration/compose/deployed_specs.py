@@ -32,6 +32,7 @@ from tests.unit.manager.apps.bind_project import BindProject
 RECORDED = Path(__file__).with_suffix(".txt")
 ACCEPTED = [s for s in SAMPLES if not s.with_suffix(".txt").read_text().startswith("refused")]
 
+_DEVICES = ("/dev/dri", "/dev/net/tun", "/dev/serial/by-id/usb-zigbee")
 _USUAL = re.compile(r"\.RollbackConfig|\.UpdateConfig\.(?!Order)")
 """Fields that nearly every deploy adds. Only the digest has them."""
 
@@ -71,6 +72,9 @@ async def _prepare(app: SettingsApp) -> None:
     await app.operations.networks.create(NetworkSpec(name="proxy", driver="overlay"))
     for name in ("existing", "restic-password"):
         await app.operations.payloads.create_secret(PayloadSpec(name=name, data=b"secret"))
+    await app.operations.payloads.create_config(PayloadSpec(name="existing", data=b"config"))
+    for device in _DEVICES:
+        app.cluster.node_files.put(device, "m1", "m2", "w1")
 
 
 def _with_variable(sample: Path) -> Project:
@@ -91,7 +95,7 @@ def _with_variable(sample: Path) -> Project:
 async def _deploy(app: SettingsApp, project: Project) -> None:
     services = project.document["services"]
     client = BindProject(app.cluster)
-    client.on_hosts = {"/dev/dri", "/dev/net/tun", "/dev/serial/by-id/usb-zigbee"}
+    client.on_hosts = set(_DEVICES)
     await client.deploy(
         project.document,
         files=project.files,
@@ -103,7 +107,7 @@ async def _deploy(app: SettingsApp, project: Project) -> None:
 
 
 async def _set_variables(app: SettingsApp, _: Project) -> None:
-    await app.set(LEVEL="debug", POSTGRES_PASSWORD="changed")
+    await app.set(LEVEL="debug", DB_PASSWORD="changed", APP_PORT="8080", AIRFLOW_UID="1000")
 
 
 def _fields(app: SettingsApp, specs) -> dict[str, Fields]:
