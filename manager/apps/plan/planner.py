@@ -425,7 +425,10 @@ class Planner:
         history, notices = planned.history(changes_services=changes), target.notices
         version = history.matching(current_specs(self._draft, history.app))
         if version is not None and not isinstance(intent, Scale):
-            facts = replace(history.facts(version), sources=(), stale=target.stale)
+            values = tuple(target.values.get(name, 0) for name in sorted(version.services))
+            facts = replace(
+                history.facts(version), sources=(), values=values, stale=target.stale
+            )
             history = history.with_version(version, facts)
             self._apply(
                 *state.sources.recording(version.number, target.sources, state.files, self._now)

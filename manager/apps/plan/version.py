@@ -27,10 +27,12 @@ from manager.apps.render.domains import without_domains
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import resolved
 from manager.apps.state.app_state import AppState
+from manager.replicas import effective_replicas
 from manager.view import View
 from shoal.model.apps.ledger import ANSWERED, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import EDIT, SHOAL_DEPLOY, SHOAL_DOMAIN, AppVersion, VersionState
+from shoal.model.defaults import Mode, job_schedule, mode_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
 from shoal.model.spec.service import ServiceSpec
@@ -131,7 +133,20 @@ class VersionPlan:
             releases=tuple(release[name] for name in sorted(self._specs)),
             behind=behind,
             unproven=tuple(sorted(unproven_services(history, unwatched))),
+            untried=tuple(
+                name
+                for name in sorted(self._specs)
+                if self._needs_no_task(name)
+                if not is_same_spec(history.live.get(name), self._specs[name])
+            ),
         )
+
+    def _needs_no_task(self, name: str) -> bool:
+        """Whether the service's rollout can succeed without running its spec."""
+        service, spec = self._draft.service_named(name), self._specs[name]
+        if service is None or name in self._stopped or job_schedule(spec):
+            return True
+        return mode_of(spec) is Mode.REPLICATED and not effective_replicas(self._draft, service)
 
     def _keeps_release(self, spec: ServiceSpec) -> bool:
         """Whether the service gets at most other settings, replicas or `--domain`."""

@@ -98,8 +98,12 @@ class History(Struct, frozen=True, kw_only=True):
     def accepted(self, name: str) -> ServiceSpec:
         """Return the service's spec, or if that is on trial or has failed, the working one."""
         spec = self.live[name]
-        version = self.holder(spec)
-        is_deployed = version is not None and version.state is VersionState.DEPLOYED
+        is_deployed = any(
+            version.state is VersionState.DEPLOYED
+            and name in self.facts(version).untried
+            and is_same_spec(version.services[name], spec)
+            for version in self.versions
+        )
         return spec if is_deployed else self.working(name) or spec
 
     def worked(self) -> list[AppVersion]:
@@ -126,13 +130,31 @@ class History(Struct, frozen=True, kw_only=True):
         if (version := self.matching(specs)) is not None:
             return Lag(self.facts(version).behind, self.facts(version).stale)
         release = self.release_of(specs)
+        stale = self.stale({n: self.values(self.holder(s)).get(n, 0) for n, s in specs.items()})
         if same := [v for v in self.versions if self.release(v) == release]:
-            facts, wanted = self.facts(same[-1]), same[-1].services
-            stale = {n for n in specs if not is_same_spec(specs[n], wanted[n])}
-            return Lag(facts.behind, tuple(sorted({*stale, *facts.stale})))
+            return Lag(self.facts(same[-1]).behind, stale)
         newest = self.release(self.last_release_change())
         names = {**newest, **release}
-        return Lag(tuple(sorted(n for n in names if newest.get(n) != release.get(n))))
+        return Lag(tuple(sorted(n for n in names if newest.get(n) != release.get(n))), stale)
+
+    def values(self, version: AppVersion | None) -> Mapping[str, int]:
+        if version is None:
+            return {}
+        return dict(zip(sorted(version.services), self.facts(version).values, strict=False))
+
+    def stale(self, values: Mapping[str, int]) -> tuple[str, ...]:
+        """Return the services that lack a value which others have, given their checksums."""
+        if len(set(values.values())) <= 1:
+            return ()
+        lacking: list[tuple[str, ...]] = []
+        for version in reversed(self.versions):
+            own, stale = self.values(version), self.facts(version).stale
+            others = {name for name in own if values.get(name, own[name]) != own[name]}
+            if own and not others:
+                return tuple(name for name in stale if name in values)
+            if len(others) < len(own):
+                lacking.append(tuple(sorted(others)))
+        return lacking[0] if lacking else ()
 
     def last_release_change(self) -> AppVersion:
         """Return the newest deploy, edit, rollback or change through the Engine API."""

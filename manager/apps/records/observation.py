@@ -10,6 +10,7 @@ from manager.apps.records.versions import running_rollout
 from manager.apps.specs.health import Health, health_of, was_rolled_back
 from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
 from manager.apps.specs.service_specs import has_same_tasks
+from manager.orchestration.orchestrator.slots import ended_by_itself
 from manager.view import View, is_stopped
 from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
@@ -17,6 +18,7 @@ from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import job_schedule
 from shoal.model.objects import Service
 from shoal.model.rollouts import RolloutCheck
+from shoal.model.spec.service import ServiceSpec
 
 
 def observed(view: View, history: History, now: datetime | None) -> History:
@@ -32,6 +34,7 @@ def observed(view: View, history: History, now: datetime | None) -> History:
         for name, service in services.items()
     }
     history = with_working(history, (n for n in services if health[n] is Health.PROVEN))
+    history = _with_first_runs(view, history, services)
     rollout = running_rollout(view, history.app)
     for version in history.versions:
         facts, state = history.facts(version), version.state
@@ -50,6 +53,36 @@ def observed(view: View, history: History, now: datetime | None) -> History:
                 state = inferred_state(view, history, version)
         history = history.with_version(replace(version, state=state), left)
     return history
+
+
+def _with_first_runs(view: View, history: History, services: Mapping[str, Service]) -> History:
+    """Judge the specs that were stored while their services were stopped."""
+    untried = [(v.number, name) for v in history.versions for name in history.facts(v).untried]
+    for number, name in untried:
+        version, service = history.numbered(number), services.get(name)
+        if version is None or service is None:
+            continue
+        facts, spec = history.facts(version), version.services[name]
+        facts = replace(facts, untried=tuple(other for other in facts.untried if other != name))
+        if is_same_spec(history.working(name), spec):
+            history = history.with_version(version, facts)
+        elif (began := _failed_update(view, service, spec)) and began >= version.created_at:
+            history = history.with_version(
+                replace(version, state=VersionState.FAILED),
+                replace(facts, refuted=(*facts.refuted, name)),
+            ).with_ledger(rolled_back_at=max(began, history.ledger.rolled_back_at))
+    return history
+
+
+def _failed_update(view: View, service: Service, spec: ServiceSpec) -> datetime | None:
+    """Return when the service's last update began, if it has failed with this spec."""
+    status = service.update_status
+    if status is None or not (status.state in PAUSED or was_rolled_back(service)):
+        return None
+    ended = filter(ended_by_itself, view.tasks_of_service(service.id))
+    return (
+        status.started_at if any(has_same_tasks(t.service_spec, spec) for t in ended) else None
+    )
 
 
 def with_working(history: History, names: Iterable[str]) -> History:
@@ -117,6 +150,8 @@ def _health(view: View, history: History, service: Service, now: datetime | None
     health = health_of(view, service, now)
     if health is Health.IDLE and working is not None and has_same_tasks(working, spec):
         return Health.PROVEN
+    if health is Health.READY and now is not None and working is not None:
+        return Health.COMING  # it may still crash within the monitor period
     return health
 
 

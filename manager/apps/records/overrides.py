@@ -110,14 +110,15 @@ def _with_version(
         before |= {name: spec for name, spec in last.services.items() if name not in live}
     bases = {n: history.holder(live[n]) or history.holder(before.get(n)) for n in sorted(live)}
     releases = {name: history.release_number(live[name]) or version.number for name in bases}
-    reverted = (n for n in names if releases[n] == history.release_number(before.get(n)))
+    values = {name: history.values(base).get(name, 0) for name, base in bases.items()}
     lag = history.lag(before)
     facts = VersionFacts(
         created_at=version.created_at,
         releases=tuple(releases.values()),
         sources=tuple(history.source_number(v, n) if v else 0 for n, v in bases.items()),
         behind=tuple(sorted({*lag.behind, *rolled_back} & (live.keys() - set(names)))),
-        stale=tuple(sorted((set(lag.stale) ^ set(reverted)) & live.keys())),
+        values=tuple(values.values()),
+        stale=history.stale(values),
         unproven=tuple(sorted({*names, *unproven_services(history, live)})),
         awaited=tuple(names),
     )

@@ -57,12 +57,17 @@ def last_attempt(history: History) -> str:
 
 
 def _runs_failed_spec(history: History) -> bool:
-    return any(
-        (version := history.holder(spec)) is not None
-        and version.state is VersionState.FAILED
-        and not has_same_tasks(spec, history.accepted(name))
-        for name, spec in history.live.items()
-    )
+    """A broken release counts until a later version leaves it alone, broken values always."""
+    for name, spec in history.live.items():
+        version, accepted = history.holder(spec), history.accepted(name)
+        if version is None or has_same_tasks(spec, accepted):
+            continue
+        is_same_release = history.release_number(spec) == history.release_number(accepted)
+        if version.state is VersionState.FAILED or (
+            version.state is VersionState.DEPLOYED and is_same_release
+        ):
+            return True
+    return False
 
 
 def way_further_back(history: History, restored: AppVersion) -> str:

@@ -4,6 +4,7 @@ from collections.abc import Collection, Container, Iterator, Sequence
 from hashlib import sha256
 
 import msgspec
+from msgspec.structs import replace
 
 from manager.apps.records.history import History
 from manager.apps.records.service_source import ServiceSource
@@ -33,7 +34,12 @@ def failed_settings(history: History, settings: Settings) -> frozenset[SettingKe
 def with_rollout_judged(
     view: View, sealer: Sealer, history: History, rollout: AppRollout | None
 ) -> History:
-    """Mark the values with which services have failed in the app's rollout so far."""
+    """Mark the values with which services have failed in the app's rollout, or in a start."""
+    for earlier in history.versions:
+        if (facts := history.facts(earlier)).refuted:
+            specs = [earlier.services[name] for name in facts.refuted]
+            history = history.with_version(earlier, replace(facts, refuted=()))
+            history = with_failed_values(view, sealer, history, specs)
     if rollout is None or rollout.uid == history.ledger.judged:
         return history
     version = history.numbered(rollout.app_version) if rollout.is_last_version else None

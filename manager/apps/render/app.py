@@ -11,7 +11,7 @@ from manager.apps.render.values import with_values
 from manager.apps.specs.service_specs import has_open_replicas, named
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from manager.apps.state.app_state import AppState
-from manager.apps.state.settings import Running, ValueReader, stale_services
+from manager.apps.state.settings import Running, ValueReader, shared_checksums, stale_services
 from manager.replicas import effective_replicas
 from manager.view import View
 from shoal.model.apps.scale import with_scale_of
@@ -48,7 +48,8 @@ def render(view: View, before: AppState, after: AppState, intent: Intent) -> Tar
         for name, one in after.release.items()
     }
     notices = (*target.notices, *_kept_notices(after, values))
-    return replace(target, stale=stale_services(values), notices=notices)
+    checksums = shared_checksums(after.settings.stored, values)
+    return replace(target, stale=stale_services(values), values=checksums, notices=notices)
 
 
 def _with_scale(view: View, state: AppState, target: Target) -> Target:

@@ -21,6 +21,7 @@ class Target(Struct, frozen=True, kw_only=True):
         reconfigured: the running specs with the values that a deploy brings. A service that
             ends up like this keeps its release.
         stale: the services that will lack a value which others have.
+        values: as in `VersionFacts`.
         new_images: the services whose image a variable has changed; it is not pinned yet.
         untrusted: by service, a setting that reaches it and that no admin has set.
         unattributed: by service, a running value of unknown author, which gains no privileges.
@@ -36,6 +37,7 @@ class Target(Struct, frozen=True, kw_only=True):
     notices: tuple[str, ...] = ()
     reconfigured: Specs = field(default_factory=dict)
     stale: tuple[str, ...] = ()
+    values: Mapping[str, int] = field(default_factory=dict)
     new_images: frozenset[str] = frozenset()
     untrusted: Mapping[str, str] = field(default_factory=dict)
     unattributed: Mapping[str, str] = field(default_factory=dict)

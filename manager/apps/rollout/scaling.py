@@ -15,12 +15,16 @@ from shoal.model.changes import Change, Update
 from shoal.model.objects import Service
 
 
+def was_written(view: View, service: Service) -> bool:
+    """Whether the service has changed during its app's running rollout."""
+    rollout = running_rollout(view, app_of(service.spec.labels))
+    step = rollout.services.get(service.spec.name) if rollout is not None else None
+    return step is not None and step.spec_version != service.spec_version
+
+
 def still_updating(view: View, before: Service, scaled: Service) -> Service:
     """Return the scaled service with the progress and the old spec of its unfinished update."""
-    rollout = running_rollout(view, app_of(before.spec.labels))
-    step = rollout.services.get(before.spec.name) if rollout is not None else None
-    is_written = step is not None and step.spec_version != before.spec_version
-    if not is_written and update_state(before) not in (*IN_PROGRESS, *PAUSED):
+    if not was_written(view, before) and update_state(before) not in (*IN_PROGRESS, *PAUSED):
         return scaled
     progress, previous = before.update, before.previous_spec
     if progress is not None and progress.spec_version == before.spec_version:

@@ -26,7 +26,7 @@ from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import earlier_working_spec
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
-from manager.orchestration.orchestrator.slots import compare_specs, name_of, unreachable
+from manager.orchestration.orchestrator.slots import name_of, unreachable
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
 from manager.sidecars import is_healthy
@@ -241,7 +241,7 @@ class ServiceRollout:
             self.skip(reason)
         elif self.phase is not Phase.FAILED and service and service.previous_spec:
             # After a user's own change, the previous spec is this update's too.
-            is_own = compare_specs(service.spec, self.step.spec)[0]
+            is_own = has_same_tasks(service.spec, self.step.spec)
             is_own &= is_same_spec(service.spec, self.step.spec)
             is_own &= not is_same_spec(service.previous_spec, service.spec)
             if is_own or update_state(service) in ROLLBACK_STATES:

@@ -15,8 +15,9 @@ from typing_extensions import override
 from manager.apps.plan.planner import Action, ServiceStep, service_change
 from manager.apps.records.app_records import AppRecords
 from manager.apps.records.outcomes import first_run_failures
-from manager.apps.rollout.scaling import scaled_rollout, still_updating
+from manager.apps.rollout.scaling import scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
+from manager.apps.specs.health import was_rolled_back
 from manager.apps.specs.readiness import update_state
 from manager.apps.specs.service_specs import with_force_update
 from manager.control.credentials import registry_auth_of, seal_registry_auth
@@ -94,13 +95,16 @@ class ServiceWriter:
             raise Conflict(f"service {short_name(step.spec)} was changed meanwhile")
 
     async def _keep_evidence(self, step: ServiceStep) -> None:
-        """Record that the spec which the step replaces works, if it has shown that by now."""
+        """Record what a write would hide: that the old spec works, or that an update failed."""
         view, name = self._memory, step.spec.name
         present, ledger = view.service_named(name), view.keyed(AppLedger, self._app)
         number = ledger.working.get(name, 0) if ledger is not None else 0
         version = view.keyed(AppVersion, f"{self._app}/{number}")
         working = version.services.get(name) if version is not None else None
-        if step.action is Action.UPDATE and present and not is_same_spec(working, present.spec):
+        if present is None:
+            return
+        is_new = step.action is Action.UPDATE and not is_same_spec(working, present.spec)
+        if is_new or was_rolled_back(present):
             await AppRecords(self._operations, self._clock, self._app).catch_up()
 
     async def apply(self, step: ServiceStep) -> None:
@@ -183,7 +187,9 @@ class ServiceWriter:
             )
             present = replace(present, previous_spec=fallback_spec(view, present))
             failures = first_run_failures(view, self._operations.sealer, present.spec, now)
-            changes = (Update(changed_service(view, present, request, now)), *failures)
+            old = changed_service(view, present, request, now)
+            restoring = stopping(view, old, now) if is_stopped(view, present) else [Update(old)]
+            changes = (*restoring, *failures)
             versions = [
                 c
                 for c in failures
@@ -205,6 +211,7 @@ class ServiceWriter:
                 return None
             return Update(replace(present, update_status=None, updated_at=self._clock.now()))
 
+        await self._keep_evidence(step)
         with suppress(PermissionDenied):  # a deployer leaves a privileged service as it is
             await self._write(decide)
 
@@ -240,7 +247,14 @@ class StartWriter(ServiceWriter):
             self._check_not_overridden(step, service)
             if step.action is Action.UPDATE:
                 request = ServiceUpdate(spec=self.refreshed(step).spec, version=service.version)
-                return (Update(changed_service(view, service, request, now)),)
+                restarted = changed_service(view, service, request, now)
+                if was_written(view, service):  # the rollout may yet need its old spec
+                    restarted = replace(
+                        restarted,
+                        previous_spec=service.previous_spec,
+                        previous_spec_version=service.previous_spec_version,
+                    )
+                return (Update(restarted),)
             if is_asleep(view, service):
                 return waking(view, service.id, "it was started", now).changes
             return starting(view, service, now) if is_stopped(view, service) else ()

@@ -1,5 +1,7 @@
 """An app's settings as they are stored, and as each service runs them. Reads files."""
 
+import zlib
+from collections import Counter
 from collections.abc import Container, Mapping
 
 from msgspec import Struct, field
@@ -183,6 +185,22 @@ class ValueReader:
             by_app_user=author.is_app_user,
         )
         return Kept(entry, mounted=mounted)
+
+
+def shared_checksums(stored: Settings, running: Mapping[str, Running]) -> dict[str, int]:
+    """Return for each service a checksum of its values of the settings that others use too."""
+    entries, users = stored.entries, Counter(key for own in running.values() for key in own)
+
+    def checksum(own: Running) -> int:
+        values = (
+            (key, (kept.entry if kept else entries[key]).current) for key, kept in own.items()
+        )
+        marks = (
+            mark_of(key, value) for key, value in values if users[key] > 1 and value is not None
+        )
+        return zlib.crc32("".join(sorted(marks)).encode())
+
+    return {name: checksum(own) for name, own in running.items()}
 
 
 def stale_services(running: Mapping[str, Running]) -> tuple[str, ...]:

@@ -2,13 +2,15 @@
 
 from msgspec.structs import replace
 
+from manager.orchestration.orchestrator.slots import compare_specs
 from manager.view import View
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.defaults import mode_of
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
 
 
 def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
@@ -23,6 +25,25 @@ def has_working_spec(view: View, service: Service) -> bool:
     number = ledger.working.get(name, 0) if ledger is not None else 0
     version = view.keyed(AppVersion, f"{app}/{number}")
     return version is not None and is_same_spec(version.services.get(name), service.spec)
+
+
+def first_tasks(view: View, service: Service) -> list[Task]:
+    """Return the coming tasks of a spec that has never worked, if no other task runs.
+
+    A service that was stopped or asleep has no task to replace, so its update monitors these.
+    """
+    tasks = [task for task in view.tasks_of_service(service.id) if task.wanted]
+    if not tasks or any(task.status.state is TaskState.RUNNING for task in tasks):
+        return []
+    working = earlier_working_spec(view, service)
+    if working is None:
+        return []
+    template = replace(
+        working.task_template, force_update=service.spec.task_template.force_update
+    )
+    if compare_specs(replace(working, task_template=template), service.spec)[1]:
+        return []
+    return [task for task in tasks if not task.ended]
 
 
 def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:

@@ -23,7 +23,7 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     is_restoring,
 )
 from manager.orchestration.orchestrator.clock_skew import is_in_future
-from manager.orchestration.orchestrator.fallback import fallback_spec
+from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import (
@@ -68,6 +68,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     progress = service.update
     if progress is None or _superseded(service, progress):
         still_watched = _still_watched_slots(view, service, progress, outdated, now)
+        if not outdated and not still_watched and service.update_status is None:
+            still_watched = _first_slots(view, service, now)
         if not outdated and not still_watched and not _is_in_progress(service):
             return NOTHING
         service = _begin(service, still_watched, len(outdated), now)
@@ -109,6 +111,10 @@ def _still_watched_slots(
             late = slot.settled_at is not None and task.status.state < TaskState.RUNNING
             found.append(UpdatedSlot(task=slot.task, begun_at=now) if late else slot)
     return tuple(found)
+
+
+def _first_slots(view: View, service: Service, now: datetime) -> tuple[UpdatedSlot, ...]:
+    return tuple(UpdatedSlot(task=task.id, begun_at=now) for task in first_tasks(view, service))
 
 
 def _begin(
@@ -209,6 +215,10 @@ class _Step:
             if stopped is not None:
                 return Decision(groups=(self._write(stopped),))
         slots, begun = self._begin_slots(watched)
+        if not (self._outdated_slots or failed):  # a stop may have ended the watched tasks
+            known = {slot.task for slot in slots}
+            first = _first_slots(self._make.view, self._service, self._now)
+            slots += tuple(slot for slot in first if slot.task not in known)
         self._progress = msgspec.structs.replace(self._progress, slots=slots)
         waiting = len(self._outdated_slots) > len(begun)
         if not slots and not waiting:

@@ -22,22 +22,29 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
         created_at: of the version. Numbers start again after an app's removal.
         releases: for each service, the version that introduced its spec apart from settings.
         sources: for each service, the version with its files and values; empty for this one.
+        values: for each service, a checksum of its values of the settings that it shares with
+            others; empty if unknown.
         behind: the services that a failed release did not reach, while it reached others.
         stale: the services that lack a value that others have.
         unproven: the services whose release has not been seen to work.
         awaited: those of them that an Engine API client has changed in this version.
         confirmed: services that were behind, and that `docker stack deploy` has since written
             unchanged, before another version was stored.
+        untried: the services that needed no task when they got their spec, nor since.
+        refuted: those that have failed with it since, and are not in `failed_values` yet.
     """
 
     created_at: datetime
     releases: tuple[int, ...] = ()
     sources: tuple[int, ...] = ()
+    values: tuple[int, ...] = ()
     behind: tuple[str, ...] = ()
     stale: tuple[str, ...] = ()
     unproven: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
     confirmed: tuple[str, ...] = ()
+    untried: tuple[str, ...] = ()
+    refuted: tuple[str, ...] = ()
 
 
 class Attempt(Struct, frozen=True, gc=False):
