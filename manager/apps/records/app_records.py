@@ -9,8 +9,9 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 import structlog
 from msgspec.structs import replace
 
-from manager.apps.records.history_store import catching_up
+from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
+from manager.apps.records.value_marks import with_starts_judged
 from manager.control.operations import Operations
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
@@ -33,7 +34,13 @@ class AppRecords:
 
     async def catch_up(self) -> None:
         """Store what has worked and what clients have changed, before a write hides it."""
-        await self.write(lambda: catching_up(self._memory, self._app, self._clock.now()))
+        view, sealer = self._memory, self._operations.sealer
+
+        def decide() -> Sequence[Change]:
+            history = read_history(view, self._app, self._clock.now())
+            return history_changes(view, with_starts_judged(view, sealer, history))
+
+        await self.write(decide)
 
     async def set_origin(self, origin: ProjectOrigin) -> None:
         def decide() -> Change | None:

@@ -64,11 +64,6 @@ def history_changes(view: View, history: History) -> tuple[Change, ...]:
     return tuple(changes)
 
 
-def catching_up(view: View, app: str, now: datetime) -> tuple[Change, ...]:
-    """Return the changes that store what the tasks show, before a write hides it."""
-    return history_changes(view, read_history(view, app, now))
-
-
 def _trimmed(view: View, history: History) -> History:
     rollout = running_rollout(view, history.app)
     goes_on = history.versions[-1].source == ENGINE_API

@@ -17,7 +17,7 @@ from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import job_schedule
 from shoal.model.objects import Service
-from shoal.model.rollouts import RolloutCheck
+from shoal.model.rollouts import AppRollout, Phase, RolloutCheck
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -33,9 +33,10 @@ def observed(view: View, history: History, now: datetime | None) -> History:
         else _health(view, history, service, now)
         for name, service in services.items()
     }
-    history = with_working(history, (n for n in services if health[n] is Health.PROVEN))
-    history = _with_first_runs(view, history, services)
     rollout = running_rollout(view, history.app)
+    lasting = services.keys() - _unpromoted(history, rollout)
+    history = with_working(history, (n for n in sorted(lasting) if health[n] is Health.PROVEN))
+    history = _with_first_runs(view, history, services)
     for version in history.versions:
         facts, state = history.facts(version), version.state
         if not facts.unproven and state is not VersionState.UNFINISHED:
@@ -55,9 +56,22 @@ def observed(view: View, history: History, now: datetime | None) -> History:
     return history
 
 
+def _unpromoted(history: History, rollout: AppRollout | None) -> set[str]:
+    """Return the services that a hold has updated. An abort needs their old working specs."""
+    if rollout is None or (version := history.numbered(rollout.app_version)) is None:
+        return set()
+    written, steps = (Phase.WATCHING, Phase.SUCCEEDED), rollout.services
+    if not any(step.holds and step.now.phase not in written for step in steps.values()):
+        return set()
+    updated = (name for name, step in steps.items() if step.action == "update")
+    return {n for n in updated if is_same_spec(version.services.get(n), history.live.get(n))}
+
+
 def _with_first_runs(view: View, history: History, services: Mapping[str, Service]) -> History:
-    """Judge the specs that were stored while their services were stopped."""
-    untried = [(v.number, name) for v in history.versions for name in history.facts(v).untried]
+    """Judge the specs that got no verdict, as when their services were stopped."""
+    untried = [
+        (v.number, name) for v in history.versions for name in _untried(view, history, v)
+    ]
     for number, name in untried:
         version, service = history.numbered(number), services.get(name)
         if version is None or service is None:
@@ -72,6 +86,12 @@ def _with_first_runs(view: View, history: History, services: Mapping[str, Servic
                 replace(facts, refuted=(*facts.refuted, name)),
             ).with_ledger(rolled_back_at=max(began, history.ledger.rolled_back_at))
     return history
+
+
+def _untried(view: View, history: History, version: AppVersion) -> Iterable[str]:
+    facts, rollout = history.facts(version), running_rollout(view, history.app)
+    is_open = version.state in (VersionState.UNFINISHED, VersionState.SUPERSEDED)
+    return version.services if is_open and not (rollout or facts.awaited) else facts.untried
 
 
 def _failed_update(view: View, service: Service, spec: ServiceSpec) -> datetime | None:

@@ -112,11 +112,12 @@ def _with_version(
     releases = {name: history.release_number(live[name]) or version.number for name in bases}
     values = {name: history.values(base).get(name, 0) for name, base in bases.items()}
     lag = history.lag(before)
+    released = {n for n in names if releases[n] != history.release_number(before.get(n))}
     facts = VersionFacts(
         created_at=version.created_at,
         releases=tuple(releases.values()),
         sources=tuple(history.source_number(v, n) if v else 0 for n, v in bases.items()),
-        behind=tuple(sorted({*lag.behind, *rolled_back} & (live.keys() - set(names)))),
+        behind=tuple(sorted({*lag.behind, *rolled_back} & (live.keys() - released))),
         values=tuple(values.values()),
         stale=history.stale(values),
         unproven=tuple(sorted({*names, *unproven_services(history, live)})),

@@ -31,15 +31,21 @@ def failed_settings(history: History, settings: Settings) -> frozenset[SettingKe
     return frozenset(key for key, entry in entries if mark_of(key, entry.current) in failed)
 
 
+def with_starts_judged(view: View, sealer: Sealer, history: History) -> History:
+    """Mark the values with which services have failed outside a rollout."""
+    for version in history.versions:
+        if (facts := history.facts(version)).refuted:
+            specs = [version.services[name] for name in facts.refuted]
+            history = history.with_version(version, replace(facts, refuted=()))
+            history = with_failed_values(view, sealer, history, specs)
+    return history
+
+
 def with_rollout_judged(
     view: View, sealer: Sealer, history: History, rollout: AppRollout | None
 ) -> History:
     """Mark the values with which services have failed in the app's rollout, or in a start."""
-    for earlier in history.versions:
-        if (facts := history.facts(earlier)).refuted:
-            specs = [earlier.services[name] for name in facts.refuted]
-            history = history.with_version(earlier, replace(facts, refuted=()))
-            history = with_failed_values(view, sealer, history, specs)
+    history = with_starts_judged(view, sealer, history)
     if rollout is None or rollout.uid == history.ledger.judged:
         return history
     version = history.numbered(rollout.app_version) if rollout.is_last_version else None

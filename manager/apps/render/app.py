@@ -8,6 +8,7 @@ from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Intent, Scal
 from manager.apps.render.domains import with_domains
 from manager.apps.render.target import Target
 from manager.apps.render.values import with_values
+from manager.apps.specs.readiness import PAUSED, update_state
 from manager.apps.specs.service_specs import has_open_replicas, named
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from manager.apps.state.app_state import AppState
@@ -84,7 +85,9 @@ def _without_unchanged(view: View, state: AppState, target: Target) -> Target:
     chosen = {
         name
         for name, service in target.app.services.items()
-        if name in state.unfinished or _differs(view, service.spec, state.history.live[name])
+        if name in state.unfinished
+        or _is_retried(view, state, target.intent, name)
+        or _differs(view, service.spec, state.history.live[name])
     }
     services = {
         name: replace(
@@ -95,6 +98,15 @@ def _without_unchanged(view: View, state: AppState, target: Target) -> Target:
         if name in chosen
     }
     return replace(target, app=replace(target.app, services=services))
+
+
+def _is_retried(view: View, state: AppState, intent: Intent, name: str) -> bool:
+    """Whether the service's update is paused with a value that the intent tries again."""
+    service = view.service_named(name)
+    if not (isinstance(intent, ChangeValues) and service and update_state(service) in PAUSED):
+        return False
+    lacking = (key for key, kept in state.settings.accepted[name].items() if kept is not None)
+    return any(intent.retried is None or key in intent.retried for key in lacking)
 
 
 def _differs(view: View, spec: ServiceSpec, running: ServiceSpec) -> bool:

@@ -175,6 +175,10 @@ class ServiceRollout:
     def _is_canary_due(self, others: Mapping[str, "ServiceRollout"]) -> bool:
         if self.phase is Phase.WAITING:
             return self.awaits_canary and self._may_begin(others)
+        needed = (others[wait.service] for wait in self.step.depends_on if wait.required)
+        failed = next((other for other in needed if other.failure is not None), None)
+        if failed and self.holds and self.phase in (Phase.CANARY, Phase.HELD):
+            self.skip(f"it depends on {failed.name}")  # a promotion would not update it
         return self.phase in (Phase.CANARY, Phase.HELD)
 
     async def _advance_canary(self, gate: CanaryGate) -> None:
