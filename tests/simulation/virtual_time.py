@@ -99,10 +99,15 @@ def _make_task(
     return _NumberedTask(coro, loop=loop, **kwargs)
 
 
+def virtual_runner() -> asyncio.Runner:
+    """Return the runner of one simulation."""
+    _NumberedTask.numbers = itertools.count()
+    return asyncio.Runner(loop_factory=VirtualLoop)
+
+
 def run_virtually(main: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion in virtual time."""
-    _NumberedTask.numbers = itertools.count()
-    with asyncio.Runner(loop_factory=VirtualLoop) as runner:
+    with virtual_runner() as runner:
         return runner.run(main)
 
 

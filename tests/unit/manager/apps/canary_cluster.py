@@ -25,6 +25,7 @@ from shoal.model.logs.search import LogEntry, LogPage
 from shoal.model.objects import EngineDescription, NodeReport, Service
 from shoal.model.traffic import Side, Sides, Totals, Traffic, Watched
 from tests.controllers import run_controller
+from tests.unit.manager.api.manager_api import Manager
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 
 LOG_LINE = "no such table: orders"
@@ -134,20 +135,22 @@ def _reads(requests: int, failed: int = 0) -> Side:
     return Side(reads=Totals(requests=requests, failed=failed, durations=(requests - failed,)))
 
 
+async def turn_on_ingress(manager: Manager) -> None:
+    for node in list(manager.memory.nodes()):
+        engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
+        report = NodeReport(description=replace(node.description, engine=engine), addr="")
+        await manager.kv.txn((), (Put(keys.describe_key(node.id).encode(), encode(report)),))
+    await asyncio.sleep(1)
+    await manager.operations.ingress.turn_on(IngressSpec())
+
+
 def with_canaries(test: Callable[[CanaryCluster], Awaitable[None]]) -> Callable[[], None]:
     """Run a test on a cluster of its own, in virtual time."""
 
     async def run(shop: AppCluster) -> None:
         manager = shop.manager
         limit_writes(manager.backend, HostConfig())
-        for node in list(shop.memory.nodes()):
-            engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
-            report = NodeReport(description=replace(node.description, engine=engine), addr="")
-            await manager.kv.txn(
-                (), (Put(keys.describe_key(node.id).encode(), encode(report)),)
-            )
-        await asyncio.sleep(1)
-        await manager.operations.ingress.turn_on(IngressSpec())
+        await turn_on_ingress(manager)
         async with asyncio.TaskGroup() as group:
             cluster = CanaryCluster(shop, group)
             shop.memory.listen(

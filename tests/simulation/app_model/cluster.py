@@ -1,0 +1,130 @@
+"""A manager with its API, control loop, rollouts and canaries, and simulated nodes."""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+
+from aiohttp import web
+from msgspec.structs import replace
+
+from manager.control.secrets_and_configs import secret_bytes
+from manager.orchestration.control_loop.loop import ControlLoop
+from manager.store.commit import Commit
+from shoal.common.engine_http.client import Client, Streams
+from shoal.common.engine_http.server import EngineServer
+from shoal.common.random_values import SeededIds
+from shoal.model.api.probes import Probe, ProbeOutcome
+from shoal.model.canary.records import Canary
+from shoal.model.defaults import image_of
+from shoal.model.ids import NodeID
+from shoal.model.ingress.domain_label import DOMAIN_LABEL
+from shoal.model.objects import Service, Task, TaskStatus
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
+from tests.doubles.probes import probe_by_image
+from tests.simulation.app_model.connections import connect
+from tests.simulation.app_model.specs import CRASH, ERRORS, SILENT, Spec
+from tests.simulation.virtual_time import VirtualClock
+from tests.unit.manager.api.control_loop import ROWS
+from tests.unit.manager.api.manager_api import Manager, running_manager
+from tests.unit.manager.apps.app_cluster import APP, AppCluster
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, turn_on_ingress
+
+
+class Cluster(AppCluster):
+    """Its tasks behave as `Spec.has` says, and `api` is a client of its manager."""
+
+    def __init__(self, manager: Manager, group: asyncio.TaskGroup, api: web.Server) -> None:
+        super().__init__(manager, group)
+        self.group = group
+        self.api = Client("the manager", lambda: asyncio.sleep(0, connect(api)))
+        self.canaries = CanaryCluster(self, group)
+        self.canaries.is_bad = self._candidate_has_errors
+        self._ids = SeededIds(9)
+        self._control_loop: asyncio.Task[None] | None = None
+        manager.operations.certificates.statuses = list  # no issuer runs, so await none
+        manager.operations.probe_service = _probe
+        manager.agents.connect = self._connect_to_agent
+
+    async def change_leader(self, gap: float = 0) -> None:
+        """Replace all that a leader runs, after `gap` seconds without one."""
+        self.canaries.resign()
+        if self._control_loop is not None:
+            self._control_loop.cancel()
+        await asyncio.sleep(gap)
+        commit = Commit(self.manager.kv, self.memory, self._ids)
+        loop = ControlLoop(ROWS, self.memory, commit, self.manager.clock, self._ids)
+        self._control_loop = self.group.create_task(loop.run())
+        self.canaries.elect()
+
+    def described(self, spec: ServiceSpec) -> Spec:
+        """Return a spec in the model's terms."""
+        container = spec.task_template.container_spec
+        values = dict(entry.split("=") for entry in container.env)
+        for reference in container.secrets:
+            secret = self.memory.secret(reference.secret_id)
+            values["key"] = (
+                secret_bytes(self.manager.sealer, secret).decode() if secret else "?"
+            )
+        return Spec(
+            image=short_image(image_of(spec)),
+            replicas=spec.mode.replicated.replicas,
+            domain=spec.labels.get(DOMAIN_LABEL, "").partition(",")[2].partition(":")[0],
+            **values,
+        )
+
+    async def _live(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
+        spec = task.service_spec
+        service = spec.name.removeprefix(f"{APP}_").partition("-")[0]
+        if (
+            task.wanted
+            and spec.name.startswith(APP)
+            and self.described(spec).has(CRASH, service)
+        ):
+            life = ((0, TaskState.RUNNING), (1, TaskState.FAILED))
+        await super()._live(task, life)
+
+    async def report(self, task: Task, status: TaskStatus, delay: float = 0) -> None:
+        await super().report(task, replace(status, addresses=("192.0.2.1",)), delay)
+
+    def _candidate_has_errors(self, _image: str) -> bool:
+        (canary,) = self.memory.all_keyed(Canary)
+        return self.described(self.memory.service(canary.candidate).spec).has(ERRORS, "web")
+
+    async def _connect_to_agent(self, node: NodeID) -> Streams:
+        async def serve(request: web.BaseRequest) -> web.Response:
+            status, body = await self.answer(node, request.raw_path, request.headers)
+            return web.Response(status=status, body=body)
+
+        return connect(web.Server(serve, access_log=None))
+
+
+async def _probe(service: Service) -> list[Probe]:
+    is_silent = image_of(service.spec).startswith(SILENT)
+    outcome = ProbeOutcome.BAD_GATEWAY if is_silent else ProbeOutcome.ANSWERED
+    return [replace(probe, outcome=outcome) for probe in await probe_by_image(service)]
+
+
+def short_image(image: str) -> str:
+    return image.partition("@")[0].removesuffix(":latest")
+
+
+@asynccontextmanager
+async def running_cluster() -> AsyncIterator[Cluster]:
+    """Run a cluster with the ingress on. Only a cancellation ends it."""
+    async with (
+        running_manager(clock=VirtualClock()) as manager,
+        EngineServer(manager.router()) as server,
+        asyncio.TaskGroup() as group,
+    ):
+        cluster = Cluster(manager, group, await server.protocol_factory())
+        stop_listening = manager.memory.listen(cluster.on_events)
+        await cluster.report_sharing()
+        await cluster.change_leader()
+        await turn_on_ingress(manager)
+        group.create_task(cluster.canaries.visit())
+        await asyncio.sleep(5)
+        try:
+            yield cluster
+        finally:
+            stop_listening()

@@ -1,0 +1,99 @@
+"""Compares what runs, and what the API reports, with the model."""
+
+import asyncio
+from operator import methodcaller
+
+from manager.view import is_stopped
+from shoal.model.rollouts import AppRollout
+from shoal.model.states import TaskState, UpdateState
+from tests.simulation.app_model.cluster import Cluster
+from tests.simulation.app_model.owner import APP_PATH, Owner, release_of
+from tests.simulation.app_model.possibilities import Difference
+from tests.simulation.app_model.specs import SERVICES
+
+_QUIET_SECONDS = 8
+_PATIENCE_SECONDS = 600
+
+
+def compare_specs(owner: Owner) -> None:
+    cluster, model = owner.cluster, owner.model
+    services = {name: cluster.service(name) for name in SERVICES}
+    specs = {name: cluster.described(service.spec) for name, service in services.items()}
+    model.observe("the specs", specs, lambda app: app.specs)
+    stopped = {name for name in SERVICES if is_stopped(cluster.memory, services[name])}
+    model.observe("the stopped services", stopped, lambda app: app.stopped)
+    rollout = cluster.memory.keyed(AppRollout, "shop")
+    if not rollout.is_running:
+        model.observe("the rollout's steps", {}, lambda app: app.steps)
+
+
+async def wait_for_rest(cluster: Cluster) -> None:
+    """Wait until only a command can change the app."""
+    quiet = 0
+    for _ in range(_PATIENCE_SECONDS):
+        await asyncio.sleep(1)
+        if (quiet := 0 if _is_busy(cluster) else quiet + 1) == _QUIET_SECONDS:
+            return
+    raise Difference("the app does not come to rest")
+
+
+def _is_busy(cluster: Cluster) -> bool:
+    view = cluster.memory
+    return any(r.is_running and not r.is_held for r in view.all_keyed(AppRollout)) or any(
+        service.update_status.state in (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
+        for service in map(cluster.service, SERVICES)
+        if service.update_status and not is_stopped(view, service)
+    )
+
+
+async def compare_at_rest(owner: Owner) -> None:
+    model = owner.model
+    for name in SERVICES:
+        _compare_tasks(owner, name)
+    state = (await owner.get(f"{APP_PATH}/rollout"))["State"]
+    model.observe("the stored verdict", state, lambda app: "held" if app.steps else app.verdict)
+    history = await owner.get(f"{APP_PATH}/history")
+    kept = set(map(release_of, history))
+    model.observe("the lost releases", set(), lambda app: set(app.worked) - kept)
+    settings = await owner.get(f"{APP_PATH}/settings")
+    listed = {one["Name"]: one for one in (*settings["Variables"], *settings["Secrets"])}
+    for name, setting in listed.items():
+        found = set(setting["Pending"]), setting["Failed"]
+        model.observe(
+            f"where {name} is pending, and if it failed", found, methodcaller("pending", name)
+        )
+    is_partial = bool((await owner.get(APP_PATH)).get("Behind"))
+    model.observe("whether it is partly updated", is_partial, methodcaller("is_partly_updated"))
+    if is_partial and not any(entry.get("Behind") for entry in history):
+        raise Difference("the history does not show that the app is partly updated")
+
+
+def compare_exit_status(owner: Owner) -> None:
+    """A client that has followed its rollout to the end gets the stored verdict."""
+    if not owner.client.done():
+        raise Difference("the client still waits")
+    verdict = owner.output[-1].get("Verdict") if owner.output else None
+    if (
+        verdict
+        and any(event.get("IsStored") for event in owner.output)
+        and not verdict.get("IsHeld")
+    ):
+        found = "succeeded" if verdict["Succeeded"] else "failed"
+        owner.model.observe("the client's verdict", found, lambda app: app.verdict)
+
+
+def _compare_tasks(owner: Owner, name: str) -> None:
+    cluster = owner.cluster
+    running = [
+        cluster.described(task.service_spec).task
+        for task in cluster.memory.tasks_of_service(cluster.service(name).id)
+        if task.status.state is TaskState.RUNNING
+    ]
+
+    def expected(app) -> list | None:
+        if name in app.stopped:
+            return []
+        spec = app.specs[name]
+        return None if app.health[name] == "broken" else [spec.task] * spec.replicas
+
+    owner.model.observe(f"the tasks of {name}", running, expected)

@@ -1,0 +1,48 @@
+"""HTTP connections in memory, for an event loop that has no sockets."""
+
+import asyncio
+from collections.abc import Callable
+
+from shoal.common.engine_http.client import Streams
+
+
+class _End(asyncio.Transport):
+    """One end of a connection without a buffer limit."""
+
+    def __init__(self, own: asyncio.Protocol) -> None:
+        super().__init__()
+        self.protocol, self.other, self.is_closed = own, self, False
+        self._soon = asyncio.get_running_loop().call_soon
+
+    def write(self, data: bytes) -> None:
+        if not self.is_closed:
+            self._soon(self.other.protocol.data_received, bytes(data))
+
+    def close(self) -> None:
+        for end in () if self.is_closed else (self, self.other):
+            end.is_closed = True
+            self._soon(end.protocol.connection_lost, None)
+
+    abort = close
+
+    def is_closing(self) -> bool:
+        return self.is_closed
+
+    def get_protocol(self) -> asyncio.Protocol:
+        return self.protocol
+
+    def pause_reading(self) -> None:
+        """Do nothing, because nothing is buffered."""
+
+    resume_reading = pause_reading
+
+
+def connect(accept: Callable[[], asyncio.Protocol]) -> Streams:
+    """Return the client's end of a new connection to a server's protocol factory."""
+    reader = asyncio.StreamReader()
+    client, server = _End(asyncio.StreamReaderProtocol(reader)), _End(accept())
+    client.other, server.other = server, client
+    for end in (client, server):
+        end.protocol.connection_made(end)
+    loop = asyncio.get_running_loop()
+    return reader, asyncio.StreamWriter(client, client.protocol, reader, loop)

@@ -1,0 +1,131 @@
+"""Runs a history of commands, one line at a time, on a cluster of its own.
+
+    create depends=1
+    deploy web=crash canary=skip then=2
+    scale service=web replicas=3 leaves=1
+
+The first line has the fields of a `Shape`, and each other one a method of `Owner`. The next
+command comes `then` seconds later, or by default when the app is at rest. A client that
+`leaves` disconnects as soon as its command is accepted.
+"""
+
+import asyncio
+from collections.abc import Coroutine, Sequence
+from contextlib import closing, suppress
+
+from tests.simulation.app_model.cluster import running_cluster
+from tests.simulation.app_model.comparison import (
+    compare_at_rest,
+    compare_exit_status,
+    compare_specs,
+    wait_for_rest,
+)
+from tests.simulation.app_model.owner import Owner
+from tests.simulation.app_model.possibilities import Difference
+from tests.simulation.app_model.specs import Shape
+from tests.simulation.virtual_time import virtual_runner
+
+_INSTANT = 0.013
+"""Keeps commands from coinciding with the cluster's timers."""
+
+
+class History:
+    """`run` raises `Difference` as soon as the product breaks a rule."""
+
+    def __init__(self) -> None:
+        self.lines: list[str] = []
+        self._runner = virtual_runner()
+        self._loop = self._runner.get_loop()
+        self._cluster = self._loop.create_future()
+        self._serving = self._loop.create_task(self._serve())
+
+    def run(self, line: str) -> None:
+        self.lines.append(line)
+        command, *words = line.split()
+        pairs = (word.split("=") for word in words)
+        given = {name: int(text) if text.isdigit() else text for name, text in pairs}
+        try:
+            self._wait(
+                self._create(**given) if command == "create" else self._step(command, **given)
+            )
+        except Difference as difference:
+            difference.lines = self.lines
+            difference.add_note("\n    ".join(("after", *self.lines)))
+            difference.add_note(f"output: {self._last_output()}")
+            raise
+
+    def close(self) -> None:
+        self._serving.cancel()
+        with closing(self._runner), suppress(asyncio.CancelledError):
+            self._loop.run_until_complete(self._serving)
+
+    def _wait(self, work: Coroutine) -> None:
+        tasks = (self._serving, self._loop.create_task(work))
+        self._loop.run_until_complete(asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))
+        next(task for task in tasks if task.done()).result()
+
+    async def _serve(self) -> None:
+        async with running_cluster() as cluster:
+            self._cluster.set_result(cluster)
+            await asyncio.Event().wait()
+
+    async def _create(self, **shape: int) -> None:
+        self.owner = Owner(await self._cluster, Shape(**shape))
+        await self.owner.create_app()
+
+    async def _step(
+        self, command: str, then: int | None = None, leaves: int = 0, **given
+    ) -> None:
+        owner, earlier = self.owner, self.owner.client
+        await getattr(owner, command)(**given)
+        if leaves:
+            owner.client.cancel()
+        await asyncio.sleep((then or 0) + _INSTANT)
+        owner.model.let_time_pass()
+        if then is None:
+            await wait_for_rest(owner.cluster)
+            owner.model.come_to_rest()
+        compare_specs(owner)
+        if then is None:
+            await compare_at_rest(owner)
+            if owner.client is not earlier and not leaves and command != "abort":
+                compare_exit_status(owner)
+
+    def _last_output(self) -> list[str]:
+        events = (event.get("Verdict", event) for event in self.owner.output)
+        return [e[key] for e in events for key in ("message", "Notice", "Summary") if key in e]
+
+
+def replay(lines: Sequence[str]) -> None:
+    with closing(History()) as history:
+        for line in lines:
+            history.run(line.strip())
+
+
+def shrunk(difference: Difference) -> Difference:
+    """Drop lines and options while a difference remains. Hypothesis would take minutes."""
+
+    def differs(lines: list[str]) -> bool:
+        nonlocal difference
+        try:
+            replay(lines)
+        except Difference as found:
+            difference = found
+            return True
+        return False
+
+    lines = difference.lines
+    any(differs([lines[0], *lines[-n:]]) for n in (2, 4, 8, 16) if n < len(lines) - 1)
+    for size in (8, 3, 1):
+        start = 1
+        while start + size < len(lines := difference.lines):
+            if not differs(lines[:start] + lines[start + size :]):
+                start += size
+    for index, line in enumerate(difference.lines):
+        for word in line.split()[1:]:
+            if index == 0 or word.startswith("then="):
+                numbered = enumerate(difference.lines)
+                differs(
+                    [old.replace(f" {word}", "") if i == index else old for i, old in numbered]
+                )
+    return difference

@@ -1,0 +1,216 @@
+"""What each command does according to the seven rules of `docs/concepts/releases.md`.
+
+This module, `state` and `specs` are the oracle, and import no product code.
+"""
+
+from collections.abc import Mapping
+
+from tests.simulation.app_model.specs import (
+    REACHES,
+    SERVICES,
+    Spec,
+)
+from tests.simulation.app_model.state import HOLDS, UNWRITTEN, Release, State
+
+
+class App(State):
+    """A command changes the state at once, or sets `is_refused`."""
+
+    def pending(self, name: str) -> tuple[set[str], bool] | None:
+        """Return the services that lack a stored value, and whether it has failed."""
+        lacking = {
+            s for s in REACHES[name] if getattr(self.specs[s], name) != self.stored[name]
+        }
+        return None if self._is_half_way() else (lacking, bool(lacking) and name in self.failed)
+
+    def is_partly_updated(self) -> bool | None:
+        """Rule 7."""
+        worker, web = self.specs.values()
+        if self.steps or self._is_half_way():
+            return None
+        return self.is_mix or (worker.DB, worker.key) != (web.DB, web.key)
+
+    def _is_half_way(self) -> bool:
+        """Whether an update is paused or stopped, so that old tasks may be left."""
+        return set(self.health.values()) != {"good"}
+
+    # Commands that change the release
+
+    def deploy(self, images: Mapping[str, str], replicas: int, canary: str) -> None:
+        specs = {s: self._with_pending(s)._replace(image=images[s]) for s in SERVICES}
+        if replicas:
+            specs = {s: spec._replace(replicas=replicas) for s, spec in specs.items()}
+        if self._begin("deploy", specs, canary):
+            self._want(specs)
+        elif self.is_achieved or self.maybe():  # or an earlier deploy ends last
+            self.attempt = "refused"
+
+    def edit(self, service: str, image: str, canary: str) -> None:
+        specs = {
+            service: self._without_failed(service, self.specs[service])._replace(image=image)
+        }
+        needed = {}
+        if self.shape.depends and service == "web":
+            needed["worker"] = self._without_failed("worker", self.specs["worker"])
+        if self._begin("edit", needed | specs, canary):
+            self._want(specs)
+
+    def rollback(self) -> None:
+        """Rule 2."""
+        if not self._is_after_failure():
+            choices = [release for release in self.worked if release != self.release]
+        elif (
+            self.is_rollback
+            and not self.is_achieved
+            and (self.verdict != "failed" or self.maybe())
+        ):
+            choices = [self.wanted]
+        else:
+            choices = self.worked
+        if not choices or (self.attempt == "answered" and self._is_idle(choices[-1])):
+            self.is_refused = True
+        else:
+            self.rollback_to(choices[-1])
+
+    def _is_after_failure(self) -> bool:
+        return not self.is_achieved or bool(self.attempt) or self._has_failed_spec()
+
+    def _is_idle(self, release: Release) -> bool:
+        """Whether a rollback has nothing to do, not even to end a rollout or a stop."""
+        if release != self.release or any(self._running(s) != self.specs[s] for s in SERVICES):
+            return False
+        return (
+            not (self.steps or self.stopped or self.verdict == "failed" or self._is_half_way())
+            or self.maybe()
+        )
+
+    def _has_failed_spec(self) -> bool:
+        return any(
+            spec.task != self.accepted[s].task and (self.health[s] == "broken" or self.maybe())
+            for s, spec in self.specs.items()
+        )
+
+    def rollback_to(self, release: Release) -> None:
+        specs = {
+            service: self._running(service)._replace(image=image)
+            for service, image in zip(SERVICES, release, strict=True)
+        }
+        attempt = "answered" if self._is_after_failure() and self._is_idle(release) else ""
+        self._begin("rollback", specs, "skip")
+        behind = (
+            self.asked.get(release, frozenset()) if release not in self.worked else frozenset()
+        )
+        self._want(specs)
+        self.asked[release], self.is_rollback, self.attempt = behind, True, attempt
+
+    def docker_update(self, service: str, spec: Spec) -> None:
+        earlier, is_open = self.wanted, not self.is_achieved
+        self._want({service: spec})
+        if is_open and self.maybe():  # two quick updates are one release
+            self.asked.pop(earlier, None)
+        self._override(service, spec)
+
+    def docker_rollback(self, service: str, spec: Spec) -> None:
+        """Taking back one service of an unsuccessful change may leave a mix."""
+        if spec == self.specs[service]._replace(replicas=spec.replicas) and self.maybe():
+            self.docker_scale(service, spec.replicas)
+            return
+        is_new = spec.image != self.specs[service].image
+        if (is_new and self.is_achieved and self.verdict == "succeeded") or self.maybe():
+            self._want({service: spec} if is_new else {})
+        self._override(service, spec)
+        self.reverted |= {service}
+
+    def _override(self, service: str, spec: Spec) -> None:
+        step = self.steps.get(service)
+        if step and step.phase != "done" and (step.spec.task != spec.task or self.maybe()):
+            self._interrupt(service)
+        self._write(service, spec)
+        self.start(service)
+
+    # Commands that change settings: rule 3
+
+    def store(self, values: Mapping[str, str]) -> None:
+        self.stored |= values
+        self.failed -= set(values)
+
+    def configure(self, values: Mapping[str, str], canary: str) -> None:
+        """Set values and roll them out. Without any, this is `env apply`."""
+        if self.command != "settings" and any(map(self._is_unwritten, self.steps)):
+            self.is_refused = True
+            return
+        before = dict(self.stored), self.failed
+        self.store(values or self.stored)
+        specs = {service: self._with_pending(service) for service in SERVICES}
+        if "domain" in values:
+            coming = {s: self.steps[s].spec for s in self.steps if self._phase(s) in UNWRITTEN}
+            specs = {
+                s: self._without_failed(s, spec) for s, spec in (self.specs | coming).items()
+            }
+        specs = {
+            service: spec
+            for service, spec in specs.items()
+            if spec != self.specs[service]
+            or self._is_retried(service, values or self.stored)
+            or ((self.health[service] == "trial" or service in self.steps) and self.maybe())
+        }
+        if (specs or canary in HOLDS) and not self._begin("settings", specs, canary):
+            self.stored, self.failed = before
+
+    def _is_retried(self, service: str, values: Mapping[str, str]) -> bool:
+        names = [name for name in values if service in REACHES[name] and name != "domain"]
+        is_lacking = any(getattr(self.accepted[service], n) != values[n] for n in names)
+        return is_lacking and self.health[service] == "broken"
+
+    def _running(self, service: str) -> Spec:
+        """Return a service's spec without the values that have not worked yet."""
+        spec = self.specs[service]
+        values = self.accepted[service].values()
+        return spec._replace(**values | {"domain": self.stored["domain"] * (service == "web")})
+
+    def _with_pending(self, service: str) -> Spec:
+        names = [
+            name for name in REACHES if service in REACHES[name] and name not in self.failed
+        ]
+        return self._running(service)._replace(**{name: self.stored[name] for name in names})
+
+    def _without_failed(self, service: str, spec: Spec) -> Spec:
+        running = self._running(service).values()
+        return spec._replace(**{name: running[name] for name in (*self.failed, "domain")})
+
+    # Commands that change the scale: rule 1
+
+    def scale(self, service: str, replicas: int) -> None:
+        for specs in (self.specs, self.last_good):
+            specs[service] = specs[service]._replace(replicas=replicas)
+        if step := self.steps.get(service):
+            self.steps[service] = step._replace(spec=step.spec._replace(replicas=replicas))
+
+    def docker_scale(self, service: str, replicas: int) -> None:
+        self.scale(service, replicas)
+        self.start(service)
+
+    def stop(self, service: str) -> None:
+        if service not in self.stopped and self.steps:
+            self._end("failed")
+        self.stopped |= {service}
+
+    def restart(self, service: str) -> None:
+        if service in self.steps and self.steps[service].phase == "canary":
+            self._interrupt(service)
+        self.stopped -= {service}
+        self.health[service] = "trial"
+
+    # Canaries
+
+    def promote(self) -> None:
+        if self._phase("web") == "canary":
+            self._enter("web", "promoted")
+        self.is_refused = None
+
+    def abort(self) -> None:
+        if self._phase("web") in ("canary", "promoted"):
+            self._reject_canary()
+        elif self._phase("web") == "written" and self.canary != "skip" and self.maybe():
+            self._fail_update("web")
+        self.is_refused = None

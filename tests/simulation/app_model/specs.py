@@ -1,0 +1,54 @@
+"""The model's app: a routed `web` and a `worker`. Images and values name their faults."""
+
+from typing import NamedTuple
+
+SERVICES = ("worker", "web")
+
+REACHES = {"DB": SERVICES, "QUEUE": ("worker",), "key": SERVICES, "domain": ("web",)}
+"""A variable of the Compose file, one for `--service`, a secret, and an added domain."""
+
+CRASH = "crash"
+"""Its tasks exit after a second."""
+ERRORS = "errors"
+"""Half of its requests fail, which only a canary notices."""
+SILENT = "silent"
+"""Its tasks run, but its URL does not respond."""
+
+
+class Spec(NamedTuple):
+    """What a service runs. A setting that it does not have is empty."""
+
+    image: str
+    replicas: int = 1
+    DB: str = ""
+    QUEUE: str = ""
+    key: str = ""
+    domain: str = ""
+
+    def has(self, fault: str, service: str) -> bool:
+        """`crash-7` harms each service that gets it, and `crash.web-7` only `web`."""
+        return any(text.startswith((f"{fault}-", f"{fault}.{service}-")) for text in self.task)
+
+    @property
+    def task(self) -> tuple[str, ...]:
+        """The parts whose change replaces the tasks."""
+        return self.image, self.DB, self.QUEUE, self.key
+
+    def values(self) -> dict[str, str]:
+        return {name: getattr(self, name) for name in REACHES}
+
+    def __repr__(self) -> str:
+        values = (f"{name}={value}" for name, value in self.values().items() if value)
+        return f"<{' '.join((f'{self.replicas}x', self.image, *values))}>"
+
+
+class Shape(NamedTuple):
+    """What differs between the Compose files of two histories.
+
+    Attributes:
+        depends: `web` depends on `worker`.
+        pauses: `worker` has its own `update_config`, so its failed update is not rolled back.
+    """
+
+    depends: bool = False
+    pauses: bool = False
