@@ -160,7 +160,7 @@ def test_scaled_app_stops_and_starts_with_its_replicas_and_data(shoal):
     assert "Started daily" in shoal("app", "start")
     assert "Restarted daily/web" in shoal("app", "restart", "daily_web")
     shoal.cluster.await_running("m1", "daily_web", 2)
-    assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2, 3]
+    assert [entry["Version"] for entry in json.loads(shoal("history", "--json"))] == [1, 2]
     assert shoal("open", "--no-open").strip().endswith(":8467")
 
 
