@@ -91,7 +91,11 @@ class Start:
 
     def _verdict(self, error: str) -> Verdict:
         services = self._services.values()
-        failures = tuple(replace(s.failure, outcome="") for s in services if s.failure)
+        failures = tuple(
+            s.failure if s.failure.rolled_back else replace(s.failure, outcome="")
+            for s in services
+            if s.failure
+        )
         changed = any(service.step.action is not Action.KEEP for service in services)
         if failures and not error:
             error = f"{first_names([failure.service for failure in failures], _NAMED)} failed"

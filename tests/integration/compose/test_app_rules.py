@@ -188,7 +188,8 @@ async def test_stopped_app_is_rolled_back_when_it_starts_and_fails(app):
     await lifecycle(app, Stop)
     await app.set(WEB="crash")
     await scale(app, web=2)
-    assert not (await lifecycle(app, Start, restarts=False)).succeeded
+    (failure,) = (await lifecycle(app, Start, restarts=False)).failures
+    assert "web was rolled back" in failure.outcome
     assert (web(app), len(app.cluster.running("web"))) == ("web:1", 2)
     assert (await app.listed())["WEB"].failed
 
