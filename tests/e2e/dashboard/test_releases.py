@@ -187,12 +187,12 @@ def test_preview_is_hidden_from_viewer_and_aborted(
 
 
 @pytest.mark.release
-def test_abort_says_how_to_undo_a_dependency_that_was_already_updated(
+def test_abort_says_how_to_undo_a_new_dependency(
     folder: Folder, dashboard: Dashboard
 ) -> None:
-    for version, flag in (("one", "--no-canary"), ("six", "--preview")):
-        cache = server(environment={"VERSION": version}, deploy=updates(monitor="1ms"))
-        deploy(folder, version, flag, others={"cache": cache}, depends_on=["cache"])
+    deploy(folder, "one", "--no-canary")
+    cache = server(deploy=updates(monitor="1ms"))
+    deploy(folder, "six", "--preview", others={"cache": cache}, depends_on=["cache"])
     dashboard.go("/stacks/cafe")
     dashboard.press("Abort")
     dashboard.submit(SLOW_MS)
