@@ -84,6 +84,11 @@ class VersionPlan:
         if self._target.deploy:
             facts = replace(facts, behind=())
         if changes_services and last.state is not VersionState.UNFINISHED:
+            new = self._facts(last)
+            unproven = tuple(sorted({*facts.unproven, *new.unproven}))
+            facts = replace(
+                facts, unproven=unproven, untried=tuple(sorted({*facts.untried, *new.untried}))
+            )
             last = replace(last, state=VersionState.UNFINISHED, updated_at=self._now)
         return self._history.with_version(last, facts)
 

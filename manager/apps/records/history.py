@@ -96,15 +96,17 @@ class History(Struct, frozen=True, kw_only=True):
         return version.services.get(name) if version is not None else None
 
     def accepted(self, name: str) -> ServiceSpec:
-        """Return the service's spec, or if that is on trial or has failed, the working one."""
-        spec = self.live[name]
-        is_deployed = any(
-            version.state is VersionState.DEPLOYED
-            and name in self.facts(version).untried
-            and is_same_spec(version.services[name], spec)
-            for version in self.versions
-        )
-        return spec if is_deployed else self.working(name) or spec
+        """Return the service's last spec that worked, or was deployed without being run."""
+        spec, found = self.live[name], self.working(name)
+        if found is None or is_same_spec(found, spec):
+            return spec
+        for version in self.versions:
+            if version.state is VersionState.DEPLOYED and name in self.facts(version).untried:
+                if is_same_spec(version.services[name], spec):
+                    return spec
+                if version.number > self.ledger.working[name]:
+                    found = version.services[name]
+        return found
 
     def worked(self) -> list[AppVersion]:
         """Return the versions that show that their release works, oldest first.

@@ -7,10 +7,9 @@ from msgspec.structs import replace
 
 from manager.apps.records.history import History, Specs, is_of_settings
 from manager.apps.records.versions import running_rollout
-from manager.apps.specs.health import Health, health_of, was_rolled_back
+from manager.apps.specs.health import Health, health_of, last_crashed_spec, was_rolled_back
 from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
 from manager.apps.specs.service_specs import has_same_tasks
-from manager.orchestration.orchestrator.slots import ended_by_itself
 from manager.view import View, is_stopped
 from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
@@ -99,10 +98,8 @@ def _failed_update(view: View, service: Service, spec: ServiceSpec) -> datetime 
     status = service.update_status
     if status is None or not (status.state in PAUSED or was_rolled_back(service)):
         return None
-    ended = filter(ended_by_itself, view.tasks_of_service(service.id))
-    return (
-        status.started_at if any(has_same_tasks(t.service_spec, spec) for t in ended) else None
-    )
+    crashed = last_crashed_spec(view, service)
+    return status.started_at if crashed and has_same_tasks(crashed, spec) else None
 
 
 def with_working(history: History, names: Iterable[str]) -> History:

@@ -12,7 +12,7 @@ from manager.apps.records.adoption import most_similar
 from manager.apps.records.history import History
 from manager.apps.records.observation import unproven_services
 from manager.apps.records.versions import next_version, running_rollout
-from manager.apps.specs.health import was_rolled_back
+from manager.apps.specs.health import last_crashed_spec, was_rolled_back
 from manager.view import View
 from shoal.model.apps.ledger import FAILED, VersionFacts
 from shoal.model.apps.scale import is_same_spec
@@ -87,7 +87,12 @@ def _failed_at(view: View, history: History, service: Service) -> datetime | Non
     if not (was_rolled_back(service) and history.versions and status):
         return None
     began, rollout = status.started_at, view.keyed(AppRollout, history.app)
-    if began <= history.ledger.rolled_back_at or began < history.versions[-1].updated_at:
+    if began <= history.ledger.rolled_back_at:
+        return None
+    crashed = last_crashed_spec(view, service)
+    if rollout and began >= rollout.created_at and crashed and not history.holder(crashed):
+        return began  # no rollout has written that spec
+    if began < history.versions[-1].updated_at:
         return None
     if rollout is not None and service.spec.name in rollout.services:
         return None if rollout.is_running or began < rollout.updated_at else began
@@ -117,7 +122,9 @@ def _with_version(
         created_at=version.created_at,
         releases=tuple(releases.values()),
         sources=tuple(history.source_number(v, n) if v else 0 for n, v in bases.items()),
-        behind=tuple(sorted({*lag.behind, *rolled_back} & (live.keys() - released))),
+        behind=tuple(
+            sorted({*lag.behind, *(rolled_back if released else ())} & (live.keys() - released))
+        ),
         values=tuple(values.values()),
         stale=history.stale(values),
         unproven=tuple(sorted({*names, *unproven_services(history, live)})),

@@ -11,11 +11,13 @@ from manager.apps.specs.readiness import (
     update_state,
 )
 from manager.apps.specs.service_watch import CRASHES
+from manager.orchestration.orchestrator.slots import creation_order, ended_by_itself
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
 from manager.view import View
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, UpdateState
 
 
@@ -53,6 +55,13 @@ def _is_proven(service: Service, tasks: Readiness, now: datetime | None) -> bool
         for task in tasks.running
     ]
     return (tasks.is_ready and all(lasted)) or (state not in IN_PROGRESS and any(lasted))
+
+
+def last_crashed_spec(view: View, service: Service) -> ServiceSpec | None:
+    """Return the spec of the service's newest task that has ended by itself."""
+    ended = filter(ended_by_itself, view.tasks_of_service(service.id))
+    task = max(ended, key=creation_order, default=None)
+    return task.service_spec if task is not None else None
 
 
 def was_rolled_back(service: Service) -> bool:

@@ -55,6 +55,7 @@ async def compare_at_rest(owner: Owner) -> None:
     history = await owner.get(f"{APP_PATH}/history")
     kept = set(map(release_of, history))
     model.observe("the lost releases", set(), lambda app: set(app.worked) - kept)
+    model.apply(methodcaller("forget", kept))
     settings = await owner.get(f"{APP_PATH}/settings")
     listed = {one["Name"]: one for one in (*settings["Variables"], *settings["Secrets"])}
     for name, setting in listed.items():

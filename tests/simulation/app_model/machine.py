@@ -17,6 +17,8 @@ from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.app_model.specs import CRASH, ERRORS, SERVICES, SILENT
 
 HISTORIES, STEPS = 8, 40
+MOST_STATES = 1000
+"""A history ends early if timing has left so much open: its next steps would take minutes."""
 _IMAGES = ("good", "good", CRASH)
 _VALUES = ("good", "good", "good", CRASH, f"{CRASH}.web", f"{CRASH}.worker", ERRORS)
 _CANARIES = (None, None, "skip", "skip", "hold", "preview")
@@ -93,6 +95,8 @@ class Commands(RuleBasedStateMachine):
     def run(self, command: str, given: dict) -> None:
         words = (f"{name}={value}" for name, value in given.items() if value is not None)
         line = " ".join((command, *words))
+        if self._history.lines and len(self._history.owner.model.states) > MOST_STATES:
+            return
         # Hypothesis fills its first examples with the simplest step.
         if self._history.lines[-2:] != [line, line]:
             self._history.run(line)

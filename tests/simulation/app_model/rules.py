@@ -5,11 +5,7 @@ This module, `state` and `specs` are the oracle, and import no product code.
 
 from collections.abc import Mapping
 
-from tests.simulation.app_model.specs import (
-    REACHES,
-    SERVICES,
-    Spec,
-)
+from tests.simulation.app_model.specs import CRASH, REACHES, SERVICES, Spec
 from tests.simulation.app_model.state import HOLDS, UNWRITTEN, Release, State
 
 
@@ -108,7 +104,7 @@ class App(State):
         self._want({service: spec})
         if is_open and self.maybe():  # two quick updates are one release
             self.asked.pop(earlier, None)
-        self._override(service, spec)
+        self._override(service, spec, is_known=spec.has(CRASH, service))
 
     def docker_rollback(self, service: str, spec: Spec) -> None:
         """Taking back one service of an unsuccessful change may leave a mix."""
@@ -116,15 +112,21 @@ class App(State):
             self.docker_scale(service, spec.replicas)
             return
         is_new = spec.image != self.specs[service].image
-        if (is_new and self.is_achieved and self.verdict == "succeeded") or self.maybe():
+        is_calm = self.is_achieved and self.verdict == "succeeded" and not self.attempt
+        if (is_new and is_calm) or self.maybe():
             self._want({service: spec} if is_new else {})
-        self._override(service, spec)
+        else:
+            self.stays_failed = not self.is_achieved and self.maybe()
+        self._override(service, spec, is_known=True)
         self.reverted |= {service}
+        self.health[service] = "trial"
 
-    def _override(self, service: str, spec: Spec) -> None:
-        step = self.steps.get(service)
-        if step and step.phase != "done" and (step.spec.task != spec.task or self.maybe()):
-            self._interrupt(service)
+    def _override(self, service: str, spec: Spec, *, is_known: bool) -> None:
+        """A waiting step may go on if the service returns to a spec that it had before."""
+        if (step := self.steps.get(service)) and step.phase != "done":
+            is_harmless = step.spec.task == spec.task or (is_known and step.phase == "waiting")
+            if not (is_harmless and self.maybe()):
+                self._interrupt(service)
         self._write(service, spec)
         self.start(service)
 
@@ -139,6 +141,8 @@ class App(State):
         if self.command != "settings" and any(map(self._is_unwritten, self.steps)):
             self.is_refused = True
             return
+        if self.is_mix:
+            self.asked[self.release] = self._behind()
         before = dict(self.stored), self.failed
         self.store(values or self.stored)
         specs = {service: self._with_pending(service) for service in SERVICES}

@@ -55,6 +55,7 @@ class State:
         self.covered = frozenset(SERVICES)  # by that command
         self.asked: dict[Release, frozenset[str]] = {}  # with the services that it left behind
         self.is_rollback = False
+        self.stays_failed = False  # even if `docker service rollback` brings it back
         self.attempt = ""  # a `refused` deploy, or a failure that a rollback has `answered`
 
         self.steps: dict[str, Step] = {}
@@ -71,7 +72,14 @@ class State:
         return new
 
     def identity(self) -> tuple[object, ...]:
-        return tuple([tuple(v.items()) if type(v) is dict else v for v in vars(self).values()])
+        return tuple(
+            [frozenset(v.items()) if type(v) is dict else v for v in vars(self).values()]
+        )
+
+    def forget(self, kept: set[Release]) -> None:
+        """Drop what no command can refer to any more, so that fewer states differ."""
+        needed = {self.release, self.wanted, *kept}.difference(self.worked)
+        self.asked = {release: self.asked[release] for release in needed & self.asked.keys()}
 
     @property
     def release(self) -> Release:
@@ -97,7 +105,7 @@ class State:
         behind, self.covered = self._behind() - set(specs), frozenset(specs)
         self.wanted = tuple(spec.image for spec in (self.specs | specs).values())
         self.asked = self.asked | {self.wanted: behind}
-        self.is_achieved = self.is_rollback = False
+        self.is_achieved = self.is_rollback = self.stays_failed = False
         self.attempt = ""
 
     def _blame_values(self, service: str, spec: Spec) -> None:
@@ -140,9 +148,15 @@ class State:
         if (
             is_proven
             and self.release == self.wanted
-            and not (self.is_achieved or self.is_mix or self.steps)
+            and not (
+                self.is_achieved or self.is_mix or self.stays_failed or self._awaits_verdict()
+            )
         ):
             yield (State._achieve,)
+
+    def _awaits_verdict(self) -> bool:
+        is_wanted = all(step.spec.image in self.wanted for step in self.steps.values())
+        return is_wanted and self.command not in ("", "settings")
 
     def _events_of(self, service: str, spec: Spec) -> Iterator[tuple]:
         phase, is_stopped = self._phase(service), service in self.stopped
@@ -153,6 +167,9 @@ class State:
             yield (State._fail_step, service) if is_broken else (State._enter, service, "done")
         is_new = self.health[service] == "good" and spec != self.last_good[service]
         if is_new and not (is_stopped or self._is_unpromoted(service)):
+            yield State._prove, service
+        good = self.last_good[service]
+        if is_stopped and spec.task == good.task and spec != good:
             yield State._prove, service
         if phase == "undoing":
             yield (State._undo_dependency,)
