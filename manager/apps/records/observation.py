@@ -90,7 +90,8 @@ def _with_first_runs(view: View, history: History, services: Mapping[str, Servic
 def _untried(view: View, history: History, version: AppVersion) -> Iterable[str]:
     facts, rollout = history.facts(version), running_rollout(view, history.app)
     is_open = version.state in (VersionState.UNFINISHED, VersionState.SUPERSEDED)
-    return version.services if is_open and not (rollout or facts.awaited) else facts.untried
+    is_watched = rollout is not None and rollout.app_version == version.number
+    return version.services if is_open and not (is_watched or facts.awaited) else facts.untried
 
 
 def _failed_update(view: View, service: Service, spec: ServiceSpec) -> datetime | None:

@@ -14,7 +14,7 @@ from manager.apps.records.observation import unproven_services
 from manager.apps.records.versions import next_version, running_rollout
 from manager.apps.specs.health import last_crashed_spec, was_rolled_back
 from manager.view import View
-from shoal.model.apps.ledger import FAILED, VersionFacts
+from shoal.model.apps.ledger import FAILED, Attempt, VersionFacts
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.objects import Service
@@ -70,6 +70,13 @@ def _is_changed(history: History, service: Service) -> bool:
     may_be_older = (
         not _was_written(last) or last.state is VersionState.FAILED or was_rolled_back(service)
     )
+    if history.ledger.attempt == Attempt(last.number, FAILED):
+        # The automatic rollback of that attempt has skipped a spec that never ran.
+        name = service.spec.name
+        untried = (v for v in history.versions if name in history.facts(v).untried)
+        may_be_older |= any(
+            is_same_spec(v.services[name], last.services.get(name)) for v in untried
+        )
     return not may_be_older or history.holder(service.spec) is None
 
 

@@ -10,13 +10,15 @@ from manager.apps.records.history import History
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import SECRET, SettingKey, Settings, read_settings
 from manager.apps.records.source_history import SourceHistory
+from manager.apps.specs.health import last_crashed_spec, was_rolled_back
 from manager.apps.specs.spec_entries import secret_ids
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.ledger import Author
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -53,11 +55,25 @@ def with_rollout_judged(
         version.services[name]
         for name, step in rollout.services.items()
         if version is not None and name in version.services
-        if step.now.failure is not None or step.now.rolls_back_for
+        if step.now.failure is not None
+        or step.now.rolls_back_for
+        or (
+            rollout.is_running
+            and step.now.phase is Phase.WATCHING
+            and _has_crashed(view, version.services[name])
+        )
     ]
     if failed and not rollout.is_running:
         history = history.with_ledger(judged=rollout.uid)
     return with_failed_values(view, sealer, history, failed)
+
+
+def _has_crashed(view: View, spec: ServiceSpec) -> bool:
+    """Whether the updater has rolled this spec back, which its rollout may not know yet."""
+    service = view.service_named(spec.name)
+    if service is None or not was_rolled_back(service):
+        return False
+    return is_same_spec(last_crashed_spec(view, service), spec)
 
 
 def with_failed_values(

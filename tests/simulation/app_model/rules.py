@@ -58,7 +58,7 @@ class App(State):
         elif (
             self.is_rollback
             and not self.is_achieved
-            and (self.verdict != "failed" or self.maybe())
+            and (self.verdict == "running" or (self.verdict == "failed" and self.maybe()))
         ):
             choices = [self.wanted]
         else:
@@ -97,7 +97,8 @@ class App(State):
             self.asked.get(release, frozenset()) if release not in self.worked else frozenset()
         )
         self._want(specs)
-        self.asked[release], self.is_rollback, self.attempt = behind, True, attempt
+        self.asked[release], self.attempt = behind, attempt
+        self.is_rollback = release != self.release or self.maybe()  # or it adds no version
 
     def docker_update(self, service: str, spec: Spec) -> None:
         earlier, is_open = self.wanted, not self.is_achieved
