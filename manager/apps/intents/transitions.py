@@ -29,7 +29,7 @@ from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from manager.view import View
-from shoal.model.apps.scale import are_same_specs
+from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.autoscaling.manual import scaled_by_hand, with_autoscaling_resumed
 from shoal.model.changes import Change
@@ -130,7 +130,8 @@ def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
     unwritten = unwritten_services(view, rollout)
     if rollout.is_of_settings:
         return {name: last.services[name] if name in unwritten else live[name] for name in live}
-    if unwritten or not are_same_specs(last.services, live):
+    covered = rollout.services.keys() & last.services.keys()
+    if unwritten or not all(is_same_spec(last.services[n], live.get(n)) for n in covered):
         advice = "try again when that has ended, or add --no-deploy and deploy again"
         if rollout.is_held:
             advice = f"run `shoal promote {last.app}` or `shoal abort {last.app}` first"

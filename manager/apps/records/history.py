@@ -111,18 +111,23 @@ class History(Struct, frozen=True, kw_only=True):
     def worked(self) -> list[AppVersion]:
         """Return the versions that show that their release works, oldest first.
 
-        A broken service that a deploy has left alone does not count against that deploy while
-        it is still there, since a rollback would leave it alone too.
+        A broken service that is still there does not count against a deploy that left it out,
+        nor against any release if it has never worked: a rollback would leave it alone too.
         """
         running = self.release_of(self.live)
+
+        def is_left_alone(version: AppVersion, name: str) -> bool:
+            return (
+                not is_of_settings(version)
+                and (version.source == SHOAL_DEPLOY or self.working(name) is None)
+                and running.get(name) == self.release(version)[name]
+            )
+
         return [
             version
             for version in self.versions
             if version.state is VersionState.DEPLOYED and not self.facts(version).behind
-            if all(
-                not is_of_settings(version) and running.get(name) == self.release(version)[name]
-                for name in self.facts(version).unproven
-            )
+            if all(is_left_alone(version, name) for name in self.facts(version).unproven)
         ]
 
     def lag(self, specs: Specs) -> Lag:

@@ -184,6 +184,8 @@ def _without_proven(
                 return not is_stopped(view, service)
         elif health.get(name) in (Health.PROVEN, Health.READY) and name in facts.awaited:
             return True
+        if name in facts.awaited:
+            return is_same_spec(version.services[name], history.working(name))
         return release[name] == history.release_number(history.working(name))
 
     left = tuple(name for name in facts.unproven if not is_proven(name))

@@ -187,9 +187,7 @@ def test_preview_is_hidden_from_viewer_and_aborted(
 
 
 @pytest.mark.release
-def test_abort_says_how_to_undo_a_new_dependency(
-    folder: Folder, dashboard: Dashboard
-) -> None:
+def test_abort_says_how_to_undo_a_new_dependency(folder: Folder, dashboard: Dashboard) -> None:
     deploy(folder, "one", "--no-canary")
     cache = server(deploy=updates(monitor="1ms"))
     deploy(folder, "six", "--preview", others={"cache": cache}, depends_on=["cache"])

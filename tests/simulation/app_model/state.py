@@ -209,6 +209,12 @@ class State:
         ):
             self._enter(service, "canary")
             return
+        if (
+            service not in self.covered
+            and spec.image != self.specs[service].image
+            and self.maybe()
+        ):
+            self._want({service: spec})  # on top of a later `docker service update`
         self.steps[service] = Step(spec, "written", self._is_holding() and is_changed)
         self._write(service, spec)
         if self.command in ("deploy", "rollback"):
