@@ -106,6 +106,8 @@ class History(Struct, frozen=True, kw_only=True):
                     return spec
                 if version.number > self.ledger.working[name]:
                     found = version.services[name]
+            elif version.state is VersionState.FAILED and name in self.facts(version).awaited:
+                found = self.working(name) or spec  # the untried values may be the cause
         return found
 
     def worked(self) -> list[AppVersion]:

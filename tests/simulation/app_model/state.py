@@ -191,7 +191,7 @@ class State:
     def _has_turn(self, service: str) -> bool:
         if self.shape.depends:
             return service == "worker" or self._phase("worker") != "waiting"
-        return service == "web" or not self._is_holding()
+        return service == "web" or not (self._is_holding() and self._is_unwritten(service))
 
     def _is_holding(self) -> bool:
         return self.canary in HOLDS and self._phase("web") in ("waiting", "canary")
@@ -208,6 +208,8 @@ class State:
             and self._gets_canary(spec)
         ):
             self._enter(service, "canary")
+            if self.canary == "preview" and spec.has(CRASH, service) and self.maybe():
+                self.canary = "hold"  # it crashes before the leader has seen it run
             return
         if (
             service not in self.covered
