@@ -178,9 +178,21 @@ class History(Struct, frozen=True, kw_only=True):
 
     def with_version(self, version: AppVersion, facts: VersionFacts | None = None) -> "History":
         """Add a version, or replace the one with its number."""
+        if facts is not None and facts.behind and self._was_whole(version, facts):
+            facts = replace(facts, behind=())
         versions = {**{one.number: one for one in self.versions}, version.number: version}
         known = {**self.ledger.versions, version.number: facts or self.facts(version)}
         return replace(self.with_ledger(versions=known), versions=tuple(versions.values()))
+
+    def _was_whole(self, version: AppVersion, facts: VersionFacts) -> bool:
+        """Whether a change on top of a mix has returned to a release that was deployed."""
+        return any(
+            other.state is VersionState.DEPLOYED and not self.facts(other).behind
+            for other in self.versions
+            if other.number < version.number
+            and other.services.keys() == version.services.keys()
+            if self.facts(other).releases == facts.releases
+        )
 
     def trimmed(self, needed: Iterable[int] = ()) -> "History":
         """Drop old versions, except those of recent releases and those that a service needs."""

@@ -30,6 +30,7 @@ class Step(NamedTuple):
     spec: Spec
     phase: str = "waiting"
     is_ahead: bool = False  # of the promotion
+    is_judged: bool = False  # its errors are noticed only during the update
 
 
 class State:
@@ -129,6 +130,9 @@ class State:
         self._blame_values("web", self.steps["web"].spec)
         self._fail_step("web")
 
+    def _judge_late(self) -> None:
+        self.steps["web"] = self.steps["web"]._replace(phase="promoted", is_judged=True)
+
     # What happens without a command
 
     def events(self) -> Iterator[tuple]:
@@ -140,6 +144,8 @@ class State:
                 yield State._enter, "web", "done"
             if self.canary != "preview" and (spec.has(CRASH, "web") or spec.has(ERRORS, "web")):
                 yield (State._reject_canary,)
+                if self.canary == "auto" and not spec.has(CRASH, "web"):
+                    yield (State._judge_late,)
             elif self.canary == "auto":
                 yield State._enter, "web", "promoted"
         if self.steps and all(step.phase == "done" for step in self.steps.values()):
@@ -161,7 +167,10 @@ class State:
     def _events_of(self, service: str, spec: Spec) -> Iterator[tuple]:
         phase, is_stopped = self._phase(service), service in self.stopped
         if self.health[service] == "trial" and not is_stopped:
-            yield State._fail_update if spec.has(CRASH, service) else State._prove, service
+            is_bad = spec.has(CRASH, service) or (
+                phase == "written" and self.steps[service].is_judged
+            )
+            yield State._fail_update if is_bad else State._prove, service
         elif phase == "written":
             is_broken = self.health[service] == "broken" and not is_stopped
             yield (State._fail_step, service) if is_broken else (State._enter, service, "done")
@@ -197,7 +206,7 @@ class State:
         return self.canary in HOLDS and self._phase("web") in ("waiting", "canary")
 
     def _take_turn(self, service: str) -> None:
-        spec, phase, _ = self.steps[service]
+        spec, phase, _, is_judged = self.steps[service]
         is_changed = spec != self.specs[service]
         if self.shape.depends and self.has_failure and is_changed and self.maybe():
             self._enter(service, "done")
@@ -217,7 +226,9 @@ class State:
             and self.maybe()
         ):
             self._want({service: spec})  # on top of a later `docker service update`
-        self.steps[service] = Step(spec, "written", self._is_holding() and is_changed)
+        self.steps[service] = Step(
+            spec, "written", self._is_holding() and is_changed, is_judged
+        )
         self._write(service, spec)
         if self.command in ("deploy", "rollback"):
             self.start(service)
