@@ -95,7 +95,9 @@ def restored_spec(
     result = refresher.refresh(restored, source, [restored], is_old=True)
     safe = kept.applied_to(restored, source, result)
     # By its name, a secret or config with a variable would have the stored value.
-    running = payload_ids(state.history.accepted(spec.name))
+    running = payload_ids(
+        state.history.accepted(spec.name) if spec.name in state.release else spec
+    )
     ids = {key: own or running.get(key, "") for key, own in payload_ids(safe).items()}
     return with_payload_ids(safe, ids), list(kept.notices())
 

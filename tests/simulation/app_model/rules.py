@@ -134,8 +134,10 @@ class App(State):
     # Commands that change settings: rule 3
 
     def store(self, values: Mapping[str, str]) -> None:
+        is_same = values.items() <= self.stored.items()
         self.stored |= values
-        self.failed -= set(values)
+        if not (is_same and self.has_failure and self.maybe()):  # that verdict comes later
+            self.failed -= set(values)
 
     def configure(self, values: Mapping[str, str], canary: str) -> None:
         """Set values and roll them out. Without any, this is `env apply`."""
