@@ -16,6 +16,7 @@ from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.overrides import with_confirmed
 from manager.apps.records.version_notes import noting
 from manager.apps.records.versions import stored_versions
+from manager.apps.specs.health import was_rolled_back
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock, monotonic
@@ -114,7 +115,12 @@ class VersionRecorder:
     async def _batch_for(self, app: str, service: str) -> _Batch:
         batch = self._open_batch(app)
         caller = current_caller()
-        if batch is None or service in batch.written or batch.caller not in (None, caller):
+        if (
+            batch is None
+            or service in batch.written
+            or batch.caller not in (None, caller)
+            or self._has_failed(batch)
+        ):
             batch = self._begin(app, PAUSE_SECONDS)
         batch.caller = caller
         if batch.after != self._last_number(app):
@@ -123,6 +129,11 @@ class VersionRecorder:
             batch.after = self._last_number(app)
         batch.ends_at = monotonic() + batch.pause
         return batch
+
+    def _has_failed(self, batch: _Batch) -> bool:
+        """Whether a single update was rolled back, so that the next one is no part of it."""
+        services = filter(None, map(self._memory.service_named, batch.written))
+        return batch.pause == PAUSE_SECONDS and any(map(was_rolled_back, services))
 
     def _open_batch(self, app: str) -> _Batch | None:
         batch = self._batches.get(app)

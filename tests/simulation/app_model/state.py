@@ -310,6 +310,10 @@ class State:
                 and self.maybe()
             ):
                 self._want(specs)  # it has outlasted a failed `docker service update`
+        if self.command == "settings":
+            self.stays_failed = self.stays_failed and (verdict == "failed" or self.maybe())
+        elif verdict == "failed" and self.release == self.wanted and not self.is_achieved:
+            self.stays_failed = self.maybe()  # only a value or another command has failed it
         self.steps, self.verdict = {}, verdict
         self.command, self.canary, self.has_failure = "", "", False
 
