@@ -143,7 +143,6 @@ class ProxyController:
         return self._proxy.is_ready and not self._proxy.is_behind
 
     async def wait(self) -> bool:
-        await self._prioritize()  # an agent before 0.4 may have started it
         proxy = self._proxy
         ended = await self._until(lambda: proxy.abandoned or proxy.is_stuck, self._engine.wait)
         if ended is None:  # failing makes the routing mesh use nodes with current routes
