@@ -227,7 +227,10 @@ class State:
         ):
             self._want({service: spec})  # on top of a later `docker service update`
         self.steps[service] = Step(
-            spec, "written", self._is_holding() and is_changed, is_judged
+            spec,
+            "written",
+            self._is_holding() and spec.task != self.specs[service].task,
+            is_judged,
         )
         self._write(service, spec)
         if self.command in ("deploy", "rollback"):
