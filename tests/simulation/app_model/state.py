@@ -240,6 +240,8 @@ class State:
         good, replicas = self.last_good[service], self.specs[service].replicas
         if good.replicas != replicas and self.maybe():  # those of a superseded deploy may stay
             self.last_good[service] = good._replace(replicas=replicas)
+        if spec.task == self.specs[service].task and spec.replicas != replicas and self.maybe():
+            self.last_good[service] = good._replace(replicas=spec.replicas)  # a mere scale
         if spec != self.specs[service] or self.health[service] == "broken":
             self.specs[service], self.health[service] = spec, "trial"
             self.reverted -= {service}
