@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
-from manager.apps.records.value_marks import with_starts_judged
+from manager.apps.records.value_marks import with_rollout_judged
 from manager.control.operations import Operations
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
@@ -19,6 +19,7 @@ from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
+from shoal.model.rollouts import AppRollout
 
 _log = structlog.get_logger(__name__)
 
@@ -38,7 +39,8 @@ class AppRecords:
 
         def decide() -> Sequence[Change]:
             history = read_history(view, self._app, self._clock.now())
-            return history_changes(view, with_starts_judged(view, sealer, history))
+            rollout = view.keyed(AppRollout, self._app)
+            return history_changes(view, with_rollout_judged(view, sealer, history, rollout))
 
         await self.write(decide)
 

@@ -33,7 +33,7 @@ def failed_settings(history: History, settings: Settings) -> frozenset[SettingKe
     return frozenset(key for key, entry in entries if mark_of(key, entry.current) in failed)
 
 
-def with_starts_judged(view: View, sealer: Sealer, history: History) -> History:
+def _with_starts_judged(view: View, sealer: Sealer, history: History) -> History:
     """Mark the values with which services have failed outside a rollout."""
     for version in history.versions:
         if (facts := history.facts(version)).refuted:
@@ -47,7 +47,7 @@ def with_rollout_judged(
     view: View, sealer: Sealer, history: History, rollout: AppRollout | None
 ) -> History:
     """Mark the values with which services have failed in the app's rollout, or in a start."""
-    history = with_starts_judged(view, sealer, history)
+    history = _with_starts_judged(view, sealer, history)
     if rollout is None or rollout.uid == history.ledger.judged:
         return history
     version = history.numbered(rollout.app_version) if rollout.is_last_version else None

@@ -162,6 +162,7 @@ class Owner:
             )
 
     async def change_leader(self, gap=0) -> None:
+        self.model.apply(App.disturb_judge)
         await self.cluster.change_leader(gap)
 
     async def wait(self) -> None:

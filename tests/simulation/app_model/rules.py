@@ -203,12 +203,18 @@ class App(State):
         self.stopped |= {service}
 
     def restart(self, service: str) -> None:
+        self.disturb_judge()
         if service in self.steps and self.steps[service].phase == "canary":
             self._interrupt(service)
         self.stopped -= {service}
         self.health[service] = "trial"
 
     # Canaries
+
+    def disturb_judge(self) -> None:
+        """After a restart or under a new leader, the update may end before it is judged."""
+        if (step := self.steps.get("web")) and step.is_judged and self.maybe():
+            self.steps["web"] = step._replace(is_judged=False)
 
     def promote(self) -> None:
         if self._phase("web") == "canary":

@@ -60,6 +60,7 @@ class State:
         self.attempt = ""  # a `refused` deploy, or a failure that a rollback has `answered`
 
         self.steps: dict[str, Step] = {}
+        self.target: Release = ()  # of the rollout
         self.command = self.canary = ""
         self.has_failure = False
         self.verdict = "succeeded"
@@ -193,6 +194,7 @@ class State:
         if is_repeated and canary == self.canary and self.maybe():
             return True  # it follows the running rollout
         self.steps = {service: Step(spec) for service, spec in specs.items()}
+        self.target = tuple(spec.image for spec in (self.specs | specs).values())
         self.command, self.canary = command, canary
         self.has_failure, self.verdict = False, "running"
         return True
@@ -315,6 +317,10 @@ class State:
                 and self.maybe()
             ):
                 self._want(specs)  # it has outlasted a failed `docker service update`
+        is_overtaken = self.target != self.wanted and self.command != "settings"
+        if verdict == "succeeded" and is_overtaken and not self.is_achieved and self.maybe():
+            self._note_worked(self.target)  # before a later `docker service update`
+        self.target = ()
         if self.command == "settings":
             self.stays_failed = self.stays_failed and (verdict == "failed" or self.maybe())
         elif verdict == "failed" and self.release == self.wanted and not self.is_achieved:
@@ -323,9 +329,13 @@ class State:
         self.command, self.canary, self.has_failure = "", "", False
 
     def _achieve(self) -> None:
+        self._note_worked(self.wanted)
+        self.is_achieved = True
+
+    def _note_worked(self, release: Release) -> None:
         """Rule 5."""
-        earlier = [release for release in self.worked if release != self.wanted]
-        self.worked, self.is_achieved = (*earlier, self.wanted)[-KEPT_RELEASES:], True
+        earlier = [other for other in self.worked if other != release]
+        self.worked = (*earlier, release)[-KEPT_RELEASES:]
 
     def _is_unwritten(self, service: str) -> bool:
         return self.steps[service].spec != self.specs[service]
