@@ -31,6 +31,7 @@ class Step(NamedTuple):
     phase: str = "waiting"
     is_ahead: bool = False  # of the promotion
     is_judged: bool = False  # its errors are noticed only during the update
+    is_kept: bool = False  # the service had the spec already
 
 
 class State:
@@ -208,7 +209,7 @@ class State:
         return self.canary in HOLDS and self._phase("web") in ("waiting", "canary")
 
     def _take_turn(self, service: str) -> None:
-        spec, phase, _, is_judged = self.steps[service]
+        spec, phase, _, is_judged, _ = self.steps[service]
         is_changed = spec != self.specs[service]
         if self.shape.depends and self.has_failure and is_changed and self.maybe():
             self._enter(service, "done")
@@ -233,6 +234,7 @@ class State:
             "written",
             self._is_holding() and spec.task != self.specs[service].task,
             is_judged,
+            not is_changed,
         )
         self._write(service, spec)
         if self.command in ("deploy", "rollback"):
@@ -265,6 +267,9 @@ class State:
         """Rule 4."""
         self._blame_values(service, self.specs[service])
         self.accepted[service] = self.last_good[service]
+        for other in SERVICES:  # its untried values have failed with this version
+            if self.accepted[other].task != self.last_good[other].task and self.maybe():
+                self.accepted[other] = self.last_good[other]
         if (service == "worker" and self.shape.pauses) or (
             service in self.reverted and self.maybe()
         ):
@@ -307,7 +312,9 @@ class State:
         """Rule 6."""
         if verdict == "succeeded":
             self.accepted |= {
-                s: step.spec for s, step in self.steps.items() if s in self.stopped
+                s: step.spec
+                for s, step in self.steps.items()
+                if s in self.stopped and (not step.is_kept or self.maybe())
             }
             specs = {service: step.spec for service, step in self.steps.items()}
             if (
