@@ -28,7 +28,11 @@ def _default(history: History) -> AppVersion | None:
         return last  # repeating the command finishes a rollback instead of undoing it
     if is_after_failure(history):
         return next(reversed(history.worked()), None)
-    return _other_release(history, history.release_of(history.live))
+    if (other := _other_release(history, history.release_of(history.live))) is not None:
+        return other
+    # With a single release, it can still take back values that are on trial.
+    is_calm = all(has_same_tasks(spec, history.accepted(n)) for n, spec in history.live.items())
+    return None if is_calm else next(reversed(history.worked()), None)
 
 
 def _other_release(history: History, *excluded: Release) -> AppVersion | None:

@@ -36,6 +36,7 @@ from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.canary.records import Canary
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied
@@ -94,6 +95,11 @@ class ServiceWriter:
         if not is_same_spec(present.spec, step.spec):
             raise Conflict(f"service {short_name(step.spec)} was changed meanwhile")
 
+    def _follows_canary(self, step: ServiceStep, present: Service) -> bool:
+        """Clients may have changed other services during it, which is a release of its own."""
+        canary = self._memory.keyed(Canary, present.id)
+        return step.action is Action.UPDATE and canary is not None and not canary.has_ended
+
     async def _keep_evidence(self, step: ServiceStep) -> None:
         """Record what a write would hide: that the old spec works, or that an update failed."""
         view, name = self._memory, step.spec.name
@@ -104,7 +110,7 @@ class ServiceWriter:
         if present is None:
             return
         is_new = step.action is Action.UPDATE and not is_same_spec(working, present.spec)
-        if is_new or was_rolled_back(present):
+        if is_new or was_rolled_back(present) or self._follows_canary(step, present):
             await AppRecords(self._operations, self._clock, self._app).catch_up()
 
     async def apply(self, step: ServiceStep) -> None:

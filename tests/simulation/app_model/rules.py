@@ -82,7 +82,8 @@ class App(State):
 
     def _has_failed_spec(self) -> bool:
         return any(
-            spec.task != self.accepted[s].task and (self.health[s] == "broken" or self.maybe())
+            spec.task != self.accepted[s].task
+            and ((self.health[s] == "broken" and s not in self.steps) or self.maybe())
             for s, spec in self.specs.items()
         )
 

@@ -223,6 +223,9 @@ class State:
             if self.canary == "preview" and spec.has(CRASH, service) and self.maybe():
                 self.canary = "hold"  # it crashes before the leader has seen it run
             return
+        if (service, phase) == ("web", "waiting") and self.canary in HOLDS:
+            self._interrupt(service)  # its canary cannot start any more
+            return
         if (
             service not in self.covered
             and spec.image != self.specs[service].image
@@ -278,6 +281,8 @@ class State:
             self._restore(service, self.last_good[service])
         if self._phase(service) == "written":
             self._fail_step(service)
+        elif self._phase(service) == "canary":
+            self._interrupt(service)
 
     def _restore(self, service: str, spec: Spec) -> None:
         """A later change of only the other service may still make a whole release."""
