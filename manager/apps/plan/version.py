@@ -1,5 +1,6 @@
 """Decides which version a planned intent adds to the history, and of which release. Pure."""
 
+from contextlib import suppress
 from datetime import datetime
 
 from msgspec.structs import replace
@@ -121,7 +122,7 @@ class VersionPlan:
             release, behind = history.release(restored), history.facts(restored).behind
         elif isinstance(target.intent, Deploy | Edit):
             new = {
-                name: history.release_number(spec) or version.number
+                name: self._earlier_release(spec) or version.number
                 for name, spec in self._specs.items()
                 if not self._keeps_release(spec)
             }
@@ -152,6 +153,15 @@ class VersionPlan:
         if service is None or name in self._stopped or job_schedule(spec):
             return True
         return mode_of(spec) is Mode.REPLICATED and not effective_replicas(self._draft, service)
+
+    def _earlier_release(self, spec: ServiceSpec) -> int:
+        """Return the release that a spec returns to, perhaps with other values; 0 if none."""
+        history = self._history
+        if (reverted := self._target.reverted.get(spec.name)) is not None:
+            with suppress(InvalidArgument):  # it needs an object that the new files do not
+                if is_same_spec(resolved(self._draft, reverted, None), spec):
+                    return history.release_number(history.working(spec.name))
+        return history.release_number(spec)
 
     def _keeps_release(self, spec: ServiceSpec) -> bool:
         """Whether the service gets at most other settings, replicas or `--domain`."""

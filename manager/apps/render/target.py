@@ -20,6 +20,7 @@ class Target(Struct, frozen=True, kw_only=True):
         notices: what the app's settings and scale do to the intent.
         reconfigured: the running specs with the values that a deploy brings. A service that
             ends up like this keeps its release.
+        reverted: the same for the last working specs, to whose release a service may return.
         stale: the services that will lack a value which others have.
         values: as in `VersionFacts`.
         new_images: the services whose image a variable has changed; it is not pinned yet.
@@ -36,6 +37,7 @@ class Target(Struct, frozen=True, kw_only=True):
     sources: Sources = field(default_factory=dict)
     notices: tuple[str, ...] = ()
     reconfigured: Specs = field(default_factory=dict)
+    reverted: Specs = field(default_factory=dict)
     stale: tuple[str, ...] = ()
     values: Mapping[str, int] = field(default_factory=dict)
     new_images: frozenset[str] = frozenset()

@@ -1,6 +1,7 @@
 """Gives the specs of a target the variables and secrets of an `AppState`. Reads files."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -17,9 +18,10 @@ from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
 from manager.apps.state.app_state import AppState, judged_history, read_state
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
@@ -57,6 +59,7 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
         _with_results(target, results, notices),
         sources={**sources, **{name: result.source for name, result in results.items()}},
         reconfigured={name: result.spec for name, result in reconfigured.items()},
+        reverted=dict(_working_specs(view, before, refresher)) if target.deploy else {},
         new_images=frozenset(
             spec.name for spec in specs if image_of(spec) != image_of(results[spec.name].spec)
         ),
@@ -100,6 +103,17 @@ def restored_spec(
     )
     ids = {key: own or running.get(key, "") for key, own in payload_ids(safe).items()}
     return with_payload_ids(safe, ids), list(kept.notices())
+
+
+def _working_specs(
+    view: View, state: AppState, refresher: Refresher
+) -> Iterator[tuple[str, ServiceSpec]]:
+    """Yield the last working specs of services that run another, with the new values."""
+    for name, live in state.history.live.items():
+        if (working := state.history.working(name)) and not is_same_spec(working, live):
+            (spec,) = named(view, [working])
+            with suppress(InvalidArgument):  # files that no longer load must not block others
+                yield name, refresher.refresh(spec, state.sources.of(working), [spec]).spec
 
 
 def _with_results(
