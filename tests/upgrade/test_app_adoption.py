@@ -129,6 +129,9 @@ def check_rules(shop: App, values: str) -> None:
     """`shop` runs release 2. A deploy is to give it `values`."""
     runs, versions = shop.runs(), len(shop.history())
     shop.shoal("scale", "web=1")
+    eventually(
+        lambda: shop.cluster.containers_of(f"{shop.name}_web"), lambda left: len(left) == 1
+    )
     assert (shop.runs(), shop.replicas(), len(shop.history())) == (runs, 1, versions)
 
     shop.update(f"--env-add=CODE={BAD}", "--update-failure-action=pause", state="paused")

@@ -106,14 +106,18 @@ class History(Struct, frozen=True, kw_only=True):
                     return spec
                 if version.number > self.ledger.working[name]:
                     found = version.services[name]
-            elif version.state is VersionState.FAILED and self._has_run(version, spec):
+            elif version.state is VersionState.FAILED and self._may_blame_values(version, spec):
                 found = self.working(name) or spec  # the untried values may be the cause
         return found
 
-    def _has_run(self, version: AppVersion, spec: ServiceSpec) -> bool:
-        facts = self.facts(version)
-        is_written = is_same_spec(version.services.get(spec.name), spec)
-        return spec.name in facts.awaited or (is_written and spec.name not in facts.untried)
+    def _may_blame_values(self, version: AppVersion, spec: ServiceSpec) -> bool:
+        """Whether a failed version ran an override, or this spec with the working code."""
+        facts, name = self.facts(version), spec.name
+        return name in facts.awaited or (
+            is_same_spec(version.services.get(name), spec)
+            and name not in facts.untried
+            and self.release(version)[name] == self.release_number(self.working(name))
+        )
 
     def worked(self) -> list[AppVersion]:
         """Return the versions that show that their release works, oldest first.

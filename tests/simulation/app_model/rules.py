@@ -103,6 +103,8 @@ class App(State):
 
     def docker_update(self, service: str, spec: Spec) -> None:
         earlier, is_open = self.wanted, not self.is_achieved
+        if self.is_mix and self.maybe():  # the update may be rolled back to this mix
+            self.asked[self.release] = self._behind()
         self._want({service: spec})
         if is_open and self.maybe():  # two quick updates are one release
             self.asked.pop(earlier, None)

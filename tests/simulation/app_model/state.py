@@ -269,7 +269,9 @@ class State:
     def _fail_update(self, service: str) -> None:
         """Rule 4."""
         self._blame_values(service, self.specs[service])
-        self.accepted[service] = self.last_good[service]
+        stays = service == "worker" and self.shape.pauses
+        if not stays or self.specs[service].image == self.last_good[service].image:
+            self.accepted[service] = self.last_good[service]
         for other in SERVICES:  # its untried values have failed with this version
             if self.accepted[other].task != self.last_good[other].task and self.maybe():
                 self.accepted[other] = self.last_good[other]
@@ -333,8 +335,8 @@ class State:
         if verdict == "succeeded" and is_overtaken and not self.is_achieved and self.maybe():
             self._note_worked(self.target)  # before a later `docker service update`
         self.target = ()
-        if self.command == "settings":
-            self.stays_failed = self.stays_failed and (verdict == "failed" or self.maybe())
+        if self.command == "settings" and verdict == "succeeded":
+            self.stays_failed = self.stays_failed and self.maybe()
         elif verdict == "failed" and self.release == self.wanted and not self.is_achieved:
             self.stays_failed = self.maybe()  # only a value or another command has failed it
         self.steps, self.verdict = {}, verdict
