@@ -289,6 +289,8 @@ def scaling(
             own += (
                 stopping(draft, scaled, now) if is_stopped(draft, service) else [Update(scaled)]
             )
+        elif (confirmed := still_updating(draft, service, service)) != service:
+            own.append(Update(confirmed))  # a rollback of the update keeps these replicas too
         own += scaled_rollout(draft, service, scaled)
         draft.apply(own)
         changes += own

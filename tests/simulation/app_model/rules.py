@@ -58,7 +58,7 @@ class App(State):
         elif (
             self.is_rollback
             and not self.is_achieved
-            and (self.verdict == "running" or (self.verdict == "failed" and self.maybe()))
+            and (self.command == "rollback" or (self.verdict != "succeeded" and self.maybe()))
         ):
             choices = [self.wanted]
         else:
