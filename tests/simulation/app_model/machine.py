@@ -32,7 +32,8 @@ def _command(command: str, /, **choices):
     choices = {**choices, "then": (None, None, None, 0, 0, 1, 3, 7, 12), "leaves": (1, None, 1)}
 
     def run(self, **given) -> None:
-        self.run(command, given)
+        if not self.is_filler(command, given):
+            self.run(command, given)
 
     run.__name__ = command
     return rule(**{name: sampled_from(values) for name, values in choices.items()})(run)
@@ -44,6 +45,7 @@ class Commands(RuleBasedStateMachine):
     def __init__(self, counts: Counter[str]) -> None:
         super().__init__()
         self._counts, self._history = counts, History()
+        self._drawn: list[object] = []
 
     @initialize(depends=sampled_from((None, 1)), pauses=sampled_from((None, None, 1)))
     def create(self, **shape) -> None:
@@ -86,21 +88,24 @@ class Commands(RuleBasedStateMachine):
     def silent_deploy(self, crashes: bool) -> None:
         """An unchecked release counts as working, so let nothing prevent the check."""
         stored = self._history.owner.model.states[0].stored
-        if not any(CRASH in value for value in stored.values()):
+        if not (self.is_filler(SILENT, crashes) or any(CRASH in v for v in stored.values())):
             self.run("deploy", {"web": SILENT, "worker": "good", "canary": "skip", "leaves": 1})
             if crashes:
                 self.run("deploy", {"web": CRASH, "canary": "skip"})
             self.run("rollback", {})
+
+    def is_filler(self, *step: object) -> bool:
+        """Whether a step comes for the third time: Hypothesis pads examples with its simplest."""
+        self._drawn.append(step)
+        return self._drawn[-3:] == [step] * 3
 
     def run(self, command: str, given: dict) -> None:
         words = (f"{name}={value}" for name, value in given.items() if value is not None)
         line = " ".join((command, *words))
         if self._history.lines and len(self._history.owner.model.states) > MOST_STATES:
             return
-        # Hypothesis fills its first examples with the simplest step.
-        if self._history.lines[-2:] != [line, line]:
-            self._history.run(line)
-            self._counts[command] += 1
+        self._history.run(line)
+        self._counts[command] += 1
 
     def teardown(self) -> None:
         self._history.close()
