@@ -12,7 +12,11 @@ from manager.orchestration.scheduler import outdated_copies
 from manager.orchestration.scheduler.anonymous_volumes import replacing
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
+from manager.orchestration.scheduler.volume_claims import (
+    awaited_volumes,
+    meets_constraints,
+    report_of,
+)
 from manager.orchestration.scheduler.volume_holds import (
     anonymous_volumes,
     mounted_volumes,
@@ -258,10 +262,14 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
     moved = (
         Update(replace(claim, node_id=target.id, hostname=name_of(target))) for claim in claims
     )
-    left = (
-        c for claim in claims for c in outdated_copies.left_behind(claim, name_of(target), now)
-    )
     anonymous = list(_anonymous_names(view, hold, target))
+    followed = {name for _, names in anonymous for name in names.values()}
+    left = (
+        copy
+        for claim in claims
+        if claim.volume not in followed  # `replacing` records those
+        for copy in outdated_copies.left_behind(claim, name_of(target), now)
+    )
     # A task on a down node would keep running with the old copy when the node returns.
     stale = {task.id: task for task in users_of(view, hold.volumes, source)} if source else {}
     stale |= {t.id: t for service, _ in anonymous for t in view.tasks_of_service(service.id)}
@@ -289,8 +297,11 @@ def _anonymous_names(
         names = {c.path: c.volume for c in copies if c.path and c.service == service.spec.name}
         record = view.keyed(AnonymousVolumes, service.id)
         if record is not None and record.node_id != target.id:
-            if record.node_id == hold.source or is_lost(view.node(record.node_id)):
-                names |= {at: name for at, name in record.names.items() if name in hold.volumes}
+            awaited = awaited_volumes(view, service, record)
+            is_left = record.node_id == hold.source or is_lost(view.node(record.node_id))
+            moved = {*hold.volumes} & {*(record.names.values() if is_left else awaited)}
+            kept = {*moved, *awaited} if moved else set()  # it goes on waiting for the others
+            names |= {at: name for at, name in record.names.items() if name in kept}
         elif record is not None and names:
             names = {**record.names, **names}
         if names:

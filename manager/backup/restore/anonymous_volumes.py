@@ -8,16 +8,25 @@ from collections.abc import Iterator
 from datetime import datetime
 
 from manager.backup.restore.takeover import States
+from manager.backup.restore.volumes import lost_disk
+from manager.backup.volumes.coverage import is_anonymous_excluded
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
 from manager.orchestration.scheduler.outdated_copies import recording, records_of
+from manager.orchestration.scheduler.volume_claims import awaited_volumes
 from manager.view import View, adopted_volumes
 from shoal.model.backup import HostState
-from shoal.model.changes import Change, Delete
-from shoal.model.objects import Node
+from shoal.model.changes import Change, Create, Delete
+from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.states import TaskState
-from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, copy_name
+from shoal.model.volumes.locations import (
+    AnonymousVolumes,
+    OutdatedCopy,
+    VolumeClaim,
+    claim_name,
+    copy_name,
+)
 
 _Names = dict[str, str]
 """The names of volumes by their paths in the container."""
@@ -44,14 +53,44 @@ def record_current(view: View, states: States, now: datetime) -> Iterator[Change
             yield from replacing(view, service, node, names, now)
 
 
-def not_found(view: View, states: States) -> Iterator[str]:
-    """Describe the recorded volumes whose node lacks them or has not responded."""
+def claim_missing(view: View, states: States, now: datetime) -> Iterator[Change]:
+    """Make services wait for the volumes that were not found, as they do for named ones.
+
+    A volume that backups exclude counts as a cache, which is not worth an outage.
+    """
+    for service, record, path in _missing(view, states):
+        name, node = record.names[path], record.node_id
+        key = claim_name(service.spec.name, 1, name)
+        if not (is_anonymous_excluded(service.spec, path) or view.keyed(VolumeClaim, key)):
+            yield Create(
+                VolumeClaim(
+                    id=VolumeClaim.id_for(key),
+                    updated_at=now,
+                    service=service.spec.name,
+                    slot=1,
+                    volume=name,
+                    node_id=lost_disk(node) if node in states else node,
+                    hostname=record.hostname,
+                    task_created_at=now,
+                )
+            )
+
+
+def not_found(view: View, states: States, *, are_awaited: bool) -> Iterator[str]:
+    """Describe the missing volumes for which services wait, or else the other missing ones."""
+    for service, record, path in _missing(view, states):
+        if (record.names[path] in awaited_volumes(view, service, record)) == are_awaited:
+            yield f"{service.spec.name} ({path} on {record.hostname})"
+
+
+def _missing(view: View, states: States) -> Iterator[tuple[Service, AnonymousVolumes, str]]:
+    """Yield the paths of the recorded volumes whose node lacks them or has not responded."""
     for service in view.services():
         if (record := adopted_volumes(view, service)) is not None:
             state = states.get(record.node_id)
             for path, name in record.names.items():
                 if state is None or name not in state.volumes:
-                    yield f"{service.spec.name} ({path} on {record.hostname})"
+                    yield service, record, path
 
 
 def _claimed(state: HostState) -> dict[str, _Names]:

@@ -11,7 +11,7 @@ from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import TaskState
-from shoal.model.volumes.locations import VolumeClaim
+from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 
 def kept_tasks(view: View, states: States) -> int:
@@ -61,12 +61,13 @@ def notes(
             task.service_name for task in found if view.service(task.service_id) is None
         ),
         "volumes missing from their node; their services wait for `shoal volume restore`": (
-            claim.volume
-            for claim in view.all_keyed(VolumeClaim)
-            if claim.node_id in map(lost_disk, states) and view.service_named(claim.service)
+            _on_lost_disks(view, states)
         ),
-        "anonymous volumes that were not found; their services may start with empty ones": (
-            anonymous_volumes.not_found(view, states)
+        "lack an anonymous volume; they wait for its node or `shoal app restore --lost`": (
+            anonymous_volumes.not_found(view, states, are_awaited=True)
+        ),
+        "lack anonymous volumes that backups exclude, and may start with empty ones": (
+            anonymous_volumes.not_found(view, states, are_awaited=False)
         ),
         "replicated volumes that wait for a node, or for `shoal volume promote`": (
             _lacking_a_copy(view, states)
@@ -81,6 +82,15 @@ def notes(
             "autolock is on, with the unlock key from the time of the backup: see"
             " `docker swarm unlock-key`"
         )
+
+
+def _on_lost_disks(view: View, states: States) -> Iterator[str]:
+    """Yield the named volumes of services that are gone from a node that has responded."""
+    anonymous = {name for r in view.all_keyed(AnonymousVolumes) for name in r.names.values()}
+    for claim in view.all_keyed(VolumeClaim):
+        is_lost = claim.node_id in map(lost_disk, states)
+        if is_lost and view.service_named(claim.service) and claim.volume not in anonymous:
+            yield claim.volume
 
 
 def _lacking_a_copy(view: View, states: States) -> Iterator[str]:

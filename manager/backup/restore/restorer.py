@@ -91,6 +91,7 @@ def steps(
         lambda view: volumes.follow_moves(view, states, now),
         lambda view: volumes.correct_claims(view, me, states),
         lambda view: anonymous_volumes.record_current(view, states, now),
+        lambda view: anonymous_volumes.claim_missing(view, states, now),
         lambda view: volumes.record_marks(view, states, now),
         lambda view: volumes.correct_volume_reports(view, states),
         lambda view: takeover.end_past_drains(view, known),

@@ -8,7 +8,11 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from manager.orchestration.orchestrator.slots import name_of
-from manager.orchestration.scheduler.volume_claims import report_of, shared_plugins
+from manager.orchestration.scheduler.volume_claims import (
+    awaited_volumes,
+    report_of,
+    shared_plugins,
+)
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
 from manager.view import View, adopted_volumes
 from shoal.model.api.volume_backups import UncoveredData, is_same_volume
@@ -141,14 +145,10 @@ def _uses(view: View, service: Service) -> Iterator[_Use]:
 
 def _anonymous_places(view: View, service: Service) -> Iterator[_Place]:
     if (adopted := adopted_volumes(view, service)) is not None:
+        awaited = awaited_volumes(view, service, adopted)
         for path, volume in adopted.names.items():
-            yield (
-                1,
-                Mount(type="volume", target=path),
-                volume,
-                adopted.node_id,
-                adopted.hostname,
-            )
+            home = awaited.get(volume, adopted)
+            yield 1, Mount(type="volume", target=path), volume, home.node_id, home.hostname
 
 
 def _named_places(view: View, service: Service) -> Iterator[_Place]:
@@ -184,6 +184,13 @@ def anonymous_name(service: str, path: str) -> str:
 
 def mount_name(spec: ServiceSpec, path: str) -> str:
     return f"{short_name(spec)}:{posixpath.normpath(path)}"
+
+
+def is_anonymous_excluded(spec: ServiceSpec, path: str) -> bool:
+    """Whether a service's labels say that its anonymous volume at a path needs no backup."""
+    return _is_excluded(
+        spec, Mount(type="volume", target=path), anonymous_name(spec.name, path)
+    )
 
 
 def _is_excluded(spec: ServiceSpec, mount: Mount, name: str) -> bool:

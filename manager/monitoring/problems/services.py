@@ -12,6 +12,7 @@ from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import Standing, exit_code_of, was_rolled_back
 from manager.monitoring.problems.slow_starts import SLOW, slowness
 from manager.monitoring.problems.volume_backups import recovery_of
+from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
@@ -151,7 +152,8 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
     recovery = recovery_of(view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now)
     if recovery.services:
         reason = sentences("Its node is down or was removed", *recovery.sentences)
-        actions = recovery.actions or actions
+        last_resort = (action for action in actions if action.label == START_EMPTY)
+        actions = (*recovery.actions, *last_resort) if recovery.actions else actions
     return Problem(
         id=first.problem_id,
         kind=cause.kind,

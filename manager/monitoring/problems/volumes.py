@@ -15,6 +15,7 @@ from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.objects import Task
 from shoal.model.volumes.locations import OutdatedCopy
 
+START_EMPTY = "Start elsewhere with an empty volume"
 _SHOWN_FOR = timedelta(days=7)
 
 
@@ -38,7 +39,7 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if advice.restore:
         label = f"Restore volume {listed(required)} from a backup"
         yield Action(label=label, command=advice.restore)
-    yield Action(label="Start elsewhere with an empty volume", command=advice.abandon)
+    yield Action(label=START_EMPTY, command=advice.abandon)
 
 
 def left_behind(view: View, facts: Facts) -> Iterator[Problem]:

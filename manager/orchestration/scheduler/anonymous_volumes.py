@@ -11,7 +11,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.outdated_copies import recording
-from manager.orchestration.scheduler.volume_claims import has_started
+from manager.orchestration.scheduler.volume_claims import awaited_volumes, has_started
 from manager.orchestration.scheduler.volume_nodes import details_of
 from manager.view import View, has_one_pinned_replica
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
@@ -42,9 +42,11 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     service, record = view.service(ServiceID(key)), view.keyed(AnonymousVolumes, key)
     changes: tuple[Change, ...] = ()
     if service is None or not is_on(service.spec.labels, PIN_VOLUMES, default=True):
-        changes = (Delete(record),) if record is not None else ()
+        claims = awaited_volumes(view, service, record).values() if service else ()
+        changes = (Delete(record), *map(Delete, claims)) if record is not None else ()
     elif keeps_anonymous_volumes(view, service):
         changes = tuple(_follow_task(view, service, record, now))
+        changes = changes or tuple(_release_found(view, service, record))
     elif record is not None:
         changes = tuple(_release_if_replaced(view, service, record, now))
     return (
@@ -68,6 +70,8 @@ def replacing(
         return
     changed = replace(record, node_id=node.id, hostname=hostname, names=names)
     yield Update(changed) if names else Delete(record)
+    awaited = awaited_volumes(view, service, record)
+    yield from (Delete(claim) for name, claim in awaited.items() if name not in names.values())
     copies = (
         OutdatedCopy(
             id=OutdatedCopy.id_for(copy_name(record.node_id, name)),
@@ -101,6 +105,21 @@ def _follow_task(
     if record is not None and record.node_id == node.id and not _is_settled(service, tasks[0]):
         names = {**record.names, **names}  # a rollback needs the paths of the earlier image
     yield from replacing(view, service, node, names, now)
+
+
+def _release_found(
+    view: View, service: Service, record: AnonymousVolumes | None
+) -> Iterator[Change]:
+    """Stop awaiting the volumes that a task uses again.
+
+    The tasks and the report of a node without a session may be those of the backup.
+    """
+    if not (awaited := awaited_volumes(view, service, record)):
+        return
+    started = filter(has_started, _living_tasks(view, service))
+    reports = [found for task in started if (found := _reported(view, task))]
+    used = {name for node, names in reports if node.is_connected for name in names.values()}
+    yield from (Delete(claim) for name, claim in awaited.items() if name in used)
 
 
 def _release_if_replaced(

@@ -3,7 +3,7 @@
 Claims follow the tasks that have started, not the scheduler's choices. So a rejected task
 claims nothing, and tasks placed by a leader of an earlier version count too. Tasks of global
 services need no claim, because they are bound to their node. The claims of a replicated volume
-always name its primary.
+always name its primary. An anonymous volume has a claim only while a restored cluster lacks it.
 """
 
 from collections.abc import Iterable, Iterator
@@ -26,6 +26,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
 from shoal.model.volumes.local_volumes import IsShared, is_named_by_node, volumes_of_task
 from shoal.model.volumes.locations import (
+    AnonymousVolumes,
     NodeVolumes,
     OutdatedCopy,
     VolumeClaim,
@@ -120,6 +121,15 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
                     hostname=node.hostname or node.id,
                     task_created_at=task.created_at,
                 )
+
+
+def awaited_volumes(
+    view: View, service: Service, record: AnonymousVolumes | None
+) -> dict[str, VolumeClaim]:
+    """Return the claims of the anonymous volumes that a cluster restore did not find."""
+    names = record.names.values() if record is not None else ()
+    claims = (view.keyed(VolumeClaim, claim_name(service.spec.name, 1, name)) for name in names)
+    return {claim.volume: claim for claim in claims if claim is not None}
 
 
 def shared_plugins(view: View) -> IsShared:

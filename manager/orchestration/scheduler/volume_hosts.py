@@ -26,6 +26,7 @@ from manager.orchestration.scheduler.replicated_volumes import (
 )
 from manager.orchestration.scheduler.volume_advice import VolumeAdvice, volume_advice
 from manager.orchestration.scheduler.volume_claims import (
+    awaited_volumes,
     can_abandon,
     is_abandoned,
     meets_constraints,
@@ -103,13 +104,16 @@ class VolumeHosts:
         volumes = pinned_volumes(self._view, task)
         found = {name: self._hosts_with(name, task, spreads=spreads) for name in volumes}
         required = {volume: hosts for volume, hosts in found.items() if hosts}
-        # Anonymous volumes pin a task only while their node can run it.
-        adopted = adopted_volumes(self._view, self._view.service(task.service_id))
-        if adopted is not None and all(adopted.node_id in at for at in required.values()):
+        # Anonymous volumes pin a task only while their node can run it, or they are awaited.
+        service = self._view.service(task.service_id)
+        if service is None or (adopted := adopted_volumes(self._view, service)) is None:
+            return required
+        if all(adopted.node_id in at for at in required.values()):
             spec, node = current_spec(self._view, task), self._view.node(adopted.node_id)
             if not can_abandon(spec, node) and not self.why_outdated(task, adopted.node_id):
                 required |= dict.fromkeys(adopted.names.values(), frozenset({adopted.node_id}))
-        return required
+        awaited = awaited_volumes(self._view, service, adopted)
+        return required | {name: frozenset({claim.node_id}) for name, claim in awaited.items()}
 
     def why_outdated(self, task: Task, node: NodeID) -> str:
         """Return why a node's copy of the task's volume is outdated; "" if none is."""

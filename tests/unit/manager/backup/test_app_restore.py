@@ -5,13 +5,16 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.restore.anonymous_volumes import claim_missing
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_backups import BackupSource, RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.audit import Caller, CallerKind
-from shoal.model.changes import Delete, Update
+from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
-from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import (
     CREDENTIALS,
@@ -23,6 +26,7 @@ from tests.unit.manager.backup.backed_up_apps import (
     backed_up_apps,
     simulated,
 )
+from tests.unit.manager.backup.test_restore_adoption import running
 
 SOURCE = BackupSource(destination=DESTINATION, credentials=CREDENTIALS)
 
@@ -185,11 +189,40 @@ async def test_card_of_lost_node_restores_only_its_volumes_for_good(apps) -> Non
 async def test_service_of_removed_node_has_the_restore_as_its_action(apps) -> None:
     await apps.manager.write(Delete(apps.memory.node(await lose_database_node(apps))))
     await asyncio.sleep(MINUTE)
-    (action,) = apps.problems()["service/shop_db"].actions
+    action, start_empty = apps.problems()["service/shop_db"].actions
+    assert "shoal.volumes.abandon" in start_empty.command
     assert action.command == "shoal app restore --app shop --lost"
     assert not (await apps.restore(lost=True)).error
     assert apps.content("shop_db") == "rows"
     assert apps.cluster.running("db")
+
+
+@simulated
+async def test_lost_restores_the_anonymous_volume_that_a_restored_cluster_lacks(apps) -> None:
+    await apps.deploy({"services": {"db": {"image": "app"}}})
+    service = apps.cluster.service("db")
+    (task,) = apps.memory.tasks_of_service(service.id)
+    node, name = task.node_id, apps.memory.node(task.node_id).hostname
+    identity = AnonymousVolumes.id_for(service.id)
+    record = AnonymousVolumes(id=identity, node_id=node, hostname=name, names={"/d": "a1db"})
+    await apps.manager.write(Create(record))
+    await apps.disks.put(node, "a1db", "rows")
+    await apps.schedule(cron="@yearly")
+    apps.disks.contents.clear()
+    await apps.disks.report(node)
+    for change in list(claim_missing(apps.memory, {node: running()}, apps.now())):
+        await apps.manager.write(change)
+    await apps.cluster.report(task, TaskStatus(state=TaskState.FAILED))
+    await asyncio.sleep(5 * MINUTE)
+    assert not apps.cluster.running("db")
+    problem = apps.problems()["service/shop_db"]
+    assert problem.actions[0].command == "shoal app restore --app shop --lost"
+    assert f"--label-add shoal.volumes.abandon={name} shop_db" in repr(problem)
+    assert not (await apps.restore(lost=True)).error
+    (started,) = apps.cluster.running("db")
+    home = apps.memory.task(started).node_id
+    assert apps.memory.keyed(AnonymousVolumes, service.id).node_id == home
+    assert apps.disks.contents == {(home, "a1db"): "rows"}
 
 
 @simulated
