@@ -125,7 +125,8 @@ class Fixes:
         states = (UpdateState.UPDATING, UpdateState.PAUSED)
         for service in (one for one in services if update_state(one) in states):
             await AppRecords(self._operations, self._clock, self._app).catch_up()
-            await ServiceWriter(self._operations, self._clock, self._app).roll_back(service)
+            writer = ServiceWriter(self._operations, self._clock, self._app)
+            await writer.roll_back(service, by_user=True)
             del previous[service.id]
         if previous:
             await self._restore(list(previous.values()))

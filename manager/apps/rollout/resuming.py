@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.rollout.logins import open_logins
+from manager.apps.rollout.scaling import UNWRITTEN, is_overridden
 from manager.apps.specs.readiness import update_state
 from manager.control.credentials import seal_registry_auth
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -19,8 +20,6 @@ from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase, StepState, StoredStep
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
-
-_UNWRITTEN = (Phase.WAITING, Phase.CANARY, Phase.HELD)
 
 
 def resumed_steps(
@@ -50,7 +49,7 @@ def resumed_steps(
             ),
             credentials=logins.new.get(name, ""),
         )
-        is_behind = stored.now.phase in _UNWRITTEN and _was_updated(view, step, stored)
+        is_behind = stored.now.phase in UNWRITTEN and _was_updated(view, step, stored)
         yield (
             step,
             StepState(phase=Phase.WATCHING, state="Updating") if is_behind else stored.now,
@@ -78,9 +77,11 @@ def _stand_in(app: str, name: str, stored: StoredStep) -> ServiceSpec:
 def _was_updated(view: View, step: ServiceStep, stored: StoredStep) -> bool:
     """Whether a leader wrote the spec, but was lost before it had stored the new phase."""
     service = view.service_named(step.spec.name)
-    return (
-        step.action is Action.UPDATE
-        and service is not None
-        and service.spec_version != stored.spec_version
-        and (service.spec == step.spec or update_state(service) in ROLLBACK_STATES)
+    if step.action is not Action.UPDATE or service is None:
+        return False
+    writes = service.spec_version - stored.spec_version
+    # A single write that rolls back has undone an earlier update, not this one.
+    is_undone = writes > 1 and update_state(service) in ROLLBACK_STATES
+    return (writes != 0 and service.spec == step.spec) or (
+        is_undone and not is_overridden(stored)
     )

@@ -1,4 +1,7 @@
-"""Lets an update, a rollout and a canary go on while their service is scaled. Pure."""
+"""Lets an update, a rollout and a canary go on while their service is scaled. Pure.
+
+Any other change by a client overrides the step that a rollout has yet to write.
+"""
 
 from collections.abc import Iterator
 
@@ -13,6 +16,27 @@ from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Change, Update
 from shoal.model.objects import Service
+from shoal.model.rollouts import Phase, StoredStep
+
+UNWRITTEN = (Phase.WAITING, Phase.CANARY, Phase.HELD)
+_OVERRIDDEN = 0
+"""As a step's `spec_version`: no service has this one, so every manager sees a change."""
+
+
+def is_overridden(step: StoredStep) -> bool:
+    """Whether a client has changed the service, even to an earlier spec, before its update."""
+    return step.action == "update" and step.spec_version == _OVERRIDDEN
+
+
+def overriding(view: View, before: Service, after: Service) -> Iterator[Change]:
+    """Yield the change that keeps a waiting update from reverting a client's write."""
+    name, rollout = before.spec.name, running_rollout(view, app_of(before.spec.labels))
+    if rollout is None or (step := rollout.services.get(name)) is None:
+        return
+    is_waiting = step.action == "update" and step.now.phase in UNWRITTEN
+    if is_waiting and not is_overridden(step) and not is_same_spec(before.spec, after.spec):
+        step = replace(step, spec_version=_OVERRIDDEN)
+        yield Update(replace(rollout, services={**rollout.services, name: step}))
 
 
 def was_written(view: View, service: Service) -> bool:
@@ -48,7 +72,8 @@ def scaled_rollout(view: View, before: Service, scaled: Service) -> Iterator[Cha
         services = {**version.services, name: with_scale_of(spec, scaled.spec)}
         yield Update(replace(version, services=services))
     if (step := rollout.services.get(name)) is not None:
-        step = replace(step, spec_version=step.spec_version + writes, keeps_scale=True)
+        planned = _OVERRIDDEN if is_overridden(step) else step.spec_version + writes
+        step = replace(step, spec_version=planned, keeps_scale=True)
         yield Update(replace(rollout, services={**rollout.services, name: step}))
     if (canary := view.keyed(Canary, before.id)) is not None and not canary.has_ended:
         yield Update(replace(canary, spec_version=canary.spec_version + writes))
@@ -61,7 +86,7 @@ def client_update(view: View, before: Service, after: Service) -> tuple[Change, 
         MANUAL_LABEL in new.labels
     )
     if not (is_scale and running_rollout(view, app_of(old.labels)) and is_same_spec(old, new)):
-        return (Update(after),)
+        return Update(after), *overriding(view, before, after)
     if old.task_template.force_update != new.task_template.force_update:
         return (Update(after),)
     scaled = still_updating(view, before, replace(after, spec=with_scale_of(old, new)))

@@ -15,7 +15,7 @@ from typing_extensions import override
 from manager.apps.plan.planner import Action, ServiceStep, service_change
 from manager.apps.records.app_records import AppRecords
 from manager.apps.records.outcomes import first_run_failures
-from manager.apps.rollout.scaling import scaled_rollout, still_updating, was_written
+from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.specs.health import was_rolled_back
 from manager.apps.specs.readiness import update_state
@@ -178,7 +178,7 @@ class ServiceWriter:
 
         await self._write(decide)
 
-    async def roll_back(self, service: Service) -> None:
+    async def roll_back(self, service: Service, *, by_user: bool = False) -> None:
         """Restore the last spec that worked, unless the service has changed meanwhile."""
         is_complete = False
 
@@ -195,7 +195,11 @@ class ServiceWriter:
             failures = first_run_failures(view, self._operations.sealer, present.spec, now)
             old = changed_service(view, present, request, now)
             restoring = stopping(view, old, now) if is_stopped(view, present) else [Update(old)]
-            changes = (*restoring, *failures)
+            changes = (
+                *restoring,
+                *failures,
+                *(overriding(view, present, old) if by_user else ()),
+            )
             versions = [
                 c
                 for c in failures

@@ -13,6 +13,7 @@ from manager.apps.records.outcomes import with_verdict
 from manager.apps.records.value_marks import with_rollout_judged
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
+from manager.apps.rollout.scaling import is_overridden
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.control.operations import Operations
 from manager.ingress.certificates.records import put
@@ -82,7 +83,12 @@ class RolloutWriter(ServiceWriter):
     @override
     def _check_not_overridden(self, step: ServiceStep, present: Service) -> None:
         planned = (self.stored() or self._rollout).services[step.spec.name]
-        if present.spec_version != planned.spec_version and not any(
+        if present.spec_version == planned.spec_version or is_same_spec(
+            step.spec, present.spec
+        ):
+            return
+        # Without the mark, an earlier spec is that of an automatic rollback or a restart.
+        if is_overridden(planned) or not any(
             is_same_spec(version.services.get(step.spec.name), present.spec)
             for version in stored_versions(self._memory, self._app)
             if version.number <= self._rollout.app_version
