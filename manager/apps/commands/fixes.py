@@ -37,16 +37,19 @@ from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.api.services import ServiceChange
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
-from shoal.model.apps.versions import app_of, short_name
-from shoal.model.errors import Conflict, InvalidArgument
+from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.errors import Conflict, InvalidArgument, Unavailable
+from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import AppRollout, Phase, StepState
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 
 _WRITE_SECONDS = 30.0
-"""After this time the request ends, and the stored rollout still writes the service."""
+"""After this time the request fails, though the stored rollout may still write the service."""
+_NAMED = 5
 
 
 class Fixes:
@@ -188,27 +191,62 @@ class Fixes:
         await self._await_writes(await self._deployer.begin(fix, 0))
 
     async def _await_writes(self, follower: Follower) -> None:
+        """Return only if each of the services has its new spec."""
         rollout, deadline = follower.rollout, monotonic() + _WRITE_SECONDS
         if rollout is None or not follower.has_work:
             return
+        version = self._view.keyed(AppVersion, f"{self._app}/{rollout.app_version}")
+        specs = version.services if version is not None else {}
+        left = [
+            name
+            for name in (service.spec.name for service in self._services())
+            if (step := rollout.services.get(name)) and step.action != "keep"
+        ]
         with self._view.woken_by(Service, AppRollout) as changed:
-            while (left := self._unwritten(rollout)) and monotonic() < deadline:
-                present = self._view.keyed(AppRollout, self._app)
-                if present is None or present.uid != rollout.uid:
-                    raise Conflict(f"{left[0]} was not changed: another request has taken over")
-                state = present.services[left[0]].now
-                if state.phase in (Phase.WATCHING, Phase.SUCCEEDED):
-                    return
-                if state.phase is Phase.FAILED or present.result:
-                    reason = state.detail or (present.result.summary if present.result else "")
-                    raise Conflict(f"{left[0]} was not changed: {reason}")
+            while left := [n for n in left if not self._is_written(rollout, n, specs.get(n))]:
+                if monotonic() >= deadline:
+                    raise Unavailable(self._still_waiting(left))
                 await wait_for_event(changed, POLL_SECONDS)
                 changed.clear()
 
-    def _unwritten(self, rollout: AppRollout) -> list[str]:
-        return [
-            service.spec.name
-            for service in self._services()
-            if (step := rollout.services.get(service.spec.name)) and step.action != "keep"
-            if service.spec_version == step.spec_version
-        ]
+    def _is_written(self, rollout: AppRollout, name: str, wanted: ServiceSpec | None) -> bool:
+        """Raise if it never will be. The stored phase may lag behind the service."""
+        present, service = (
+            self._view.keyed(AppRollout, self._app),
+            self._view.service_named(name),
+        )
+        if present is not None and present.uid != rollout.uid:
+            present = None
+        step = (present or rollout).services[name]
+        if step.now.phase in (Phase.WATCHING, Phase.SUCCEEDED):
+            return True
+        if service and service.spec_version != step.spec_version and _has_spec(service, wanted):
+            return True
+        if present is None:
+            raise Conflict(f"{name} was not changed: another request has taken over")
+        if step.now.phase is Phase.FAILED or present.result:
+            reason = step.now.detail if step.now.phase is Phase.FAILED else ""
+            reason = reason or (present.result.summary if present.result else "")
+            raise Conflict(f"{name} was not changed: {reason}")
+        return False
+
+    def _still_waiting(self, names: Sequence[str]) -> str:
+        rollout = self._view.keyed(AppRollout, self._app)
+        state = rollout.services[names[0]].now if rollout is not None else StepState()
+        why = f": it waits {state.detail}" if state.detail.startswith("for ") else ""
+        if state.detail and not why:
+            why = f" ({state.state.lower()}: {state.detail})"
+        others = f", nor {first_names(names[1:], _NAMED)}" if names[1:] else ""
+        return (
+            f"{names[0]} is not changed yet{others}{why}. The change is stored, and its rollout"
+            f" goes on: `shoal history {self._app}` will show the result"
+        )
+
+
+def _has_spec(service: Service, wanted: ServiceSpec | None) -> bool:
+    """Scaling may have followed the write. A login only restarts, so restarts count."""
+    return (
+        wanted is not None
+        and is_same_spec(service.spec, wanted)
+        and service.spec.task_template.force_update >= wanted.task_template.force_update
+    )

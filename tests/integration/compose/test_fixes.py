@@ -13,8 +13,11 @@ from shoal.model.api.apps import DeployRequest
 from shoal.model.api.services import ServiceChange
 from shoal.model.apps.versions import EDIT
 from shoal.model.defaults import replicas_of
-from shoal.model.errors import Conflict
+from shoal.model.errors import Conflict, Unavailable
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
 from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_app_rules import docker_update
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.canary_cluster import with_canaries
 from tests.unit.manager.apps.test_canaries import held
@@ -148,6 +151,33 @@ async def test_replaced_secret_is_the_stored_one(app):
     assert app.secrets("web") == {"key": b"right"}
     await app.set_secret(key=b"later")
     assert app.secrets("web") == {"key": b"later"}
+
+
+@with_app
+async def test_fix_that_is_not_written_in_time_says_what_it_waits_for(app):
+    await app.deploy(SHOP % ("db", "web:1"))
+    await app.set_secret("web", "db", key=b"wrong")
+    app.cluster.start_fault = lambda _: TaskStatus(state=TaskState.PREPARING)
+    both = [app.cluster.service(name) for name in ("db", "web")]
+    with pytest.raises(Unavailable, match=r"shop_web is not changed yet: it waits for db to"):
+        await Fixes(app.operations, app.clock, app.deployer, both).set_secret("key", "right")
+    assert app.secrets("web") == {"key": b"wrong"}
+
+
+@with_app
+async def test_fix_fails_if_a_client_changes_the_service_before_it(app):
+    await app.deploy(SHOP % ("db", "web:1"))
+    await app.set_secret("web", "db", key=b"wrong")
+    async with asyncio.TaskGroup() as group:
+        group.create_task(update_web_soon(app))
+        with pytest.raises(Conflict, match="shop_web was not changed: it was changed during"):
+            await fixes(app).set_secret("key", "right")
+    assert app.secrets("web") == {"key": b"wrong"}
+
+
+async def update_web_soon(app):
+    await asyncio.sleep(0.5)
+    await docker_update(app, "web", seconds=0, image="web:other")
 
 
 @with_canaries
