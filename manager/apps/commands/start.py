@@ -6,8 +6,9 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.intents.selection import dependencies, named_services
+from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.records.history_store import read_history
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.service_group import ServiceGroup
 from manager.apps.rollout.service_rollout import ServiceRollout
@@ -136,7 +137,7 @@ def _steps(
     for name in reversed(waits):
         if name in needed:
             needed.update(dependency.service for dependency in waits[name])
-    actions = {}
+    actions, history = {}, read_history(view, app)
     for name in filter(needed.__contains__, waits):
         spec = services[name].spec
         if is_stopped(view, services[name]) or is_asleep(view, services[name]):
@@ -148,7 +149,11 @@ def _steps(
         spec = services[name].spec
         if action is Action.UPDATE:
             spec = with_force_update(spec, spec.task_template.force_update + 1)
-        depends_on = tuple(wait for wait in waits[name] if wait.service in actions)
+        depends_on = tuple(
+            for_running_release(history, name, wait)
+            for wait in waits[name]
+            if wait.service in actions
+        )
         yield ServiceStep(
             action=action, spec=spec, before=services[name], depends_on=depends_on
         )

@@ -2,7 +2,10 @@
 
 from collections.abc import Collection
 
-from manager.apps.compose.app_spec import Dependency, in_order
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import Condition, Dependency, in_order
+from manager.apps.records.history import History
 from manager.apps.records.versions import missing_app, stored_versions
 from manager.view import View
 from shoal.model.apps.names import service_key
@@ -28,3 +31,18 @@ def dependencies(view: View, app: str) -> dict[str, tuple[Dependency, ...]]:
     names = sorted(service.spec.name for service in view.services_of_app(app))
     stored = next((version.depends_on for version in stored_versions(view, app)[-1:]), {})
     return in_order(names, stored)
+
+
+def for_running_release(history: History, name: str, wait: Dependency) -> Dependency:
+    """Return a service's dependency for a command that leaves the release as it is.
+
+    After a failed migration, the service has worked without the job's code. The job would fail
+    again, and must not keep the service stopped or on an old value.
+    """
+
+    def has_worked(service: str) -> bool:
+        working, live = history.working(service), history.live.get(service)
+        return history.release_number(working) == history.release_number(live)
+
+    is_spare = wait.condition is Condition.COMPLETED and not has_worked(wait.service)
+    return replace(wait, required=False) if is_spare and has_worked(name) else wait

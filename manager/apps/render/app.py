@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Intent, Scale
+from manager.apps.intents.selection import for_running_release
 from manager.apps.render.domains import with_domains
 from manager.apps.render.target import Target
 from manager.apps.render.values import with_values
@@ -69,10 +70,10 @@ def _with_scale(view: View, state: AppState, target: Target) -> Target:
         scaled = with_scale_of(spec, scale)
         services[name], key = replace(service, spec=scaled), short_name(spec)
         if target.restores and scaled.mode != spec.mode and not active_scale_settings(scaled):
+            count = "auto" if active_scale_settings(spec) else replicas_of(spec)
             notices.append(
                 f"service {key} keeps its {counted(replicas_of(scaled), 'replica')}; for"
-                f" those of version {target.restores}, run"
-                f" `shoal scale {key}={replicas_of(spec)}`"
+                f" those of version {target.restores}, run `shoal scale {key}={count}`"
             )
     return replace(target, app=replace(target.app, services=services), notices=tuple(notices))
 
@@ -92,7 +93,11 @@ def _without_unchanged(view: View, state: AppState, target: Target) -> Target:
     services = {
         name: replace(
             service,
-            depends_on=tuple(one for one in service.depends_on if one.service in chosen),
+            depends_on=tuple(
+                for_running_release(state.history, name, one)
+                for one in service.depends_on
+                if one.service in chosen
+            ),
         )
         for name, service in target.app.services.items()
         if name in chosen

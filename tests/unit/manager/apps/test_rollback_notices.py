@@ -1,0 +1,16 @@
+"""What a rollback says about the replicas that it keeps."""
+
+from shoal.model.api.app_lifecycle import ScaleRequest
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+
+
+@simulated
+async def test_rollback_to_an_autoscaled_version_names_auto(shop: AppCluster) -> None:
+    for image in ("web:1", "web:2"):
+        scale = {"min": 2, "max": 6, "cpu": "70%"}
+        await shop.deploy(project(web={"image": image, "x-shoal-scale": scale}))
+    await shop.scale(ScaleRequest(replicas={"web": 5}))
+    await shop.rollback()
+    assert "keeps its 5 replicas; for those of version 1, run `shoal scale web=auto`" in (
+        shop.notices
+    )
