@@ -16,7 +16,7 @@ from manager.apps.state.app_state import AppState
 from manager.apps.state.settings import Running, ValueReader, shared_checksums, stale_services
 from manager.replicas import effective_replicas
 from manager.view import View
-from shoal.model.apps.scale import with_scale_of
+from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.autoscaling.settings import active_scale_settings, scale_settings
@@ -44,6 +44,8 @@ def render(view: View, before: AppState, after: AppState, intent: Intent) -> Tar
     target = _with_scale(view, after, target)
     if isinstance(intent, ChangeValues | ChangeDomains):
         target = _without_unchanged(view, after, target)
+    elif target.restores:
+        target = _with_unchanged_optional(view, before, target)
     reader = ValueReader(after.settings.stored, {}, after.finder)
     values = {
         name: reader.of(target.app.services.get(name, one.service).spec, target.sources[name])
@@ -101,6 +103,30 @@ def _without_unchanged(view: View, state: AppState, target: Target) -> Target:
         )
         for name, service in target.app.services.items()
         if name in chosen
+    }
+    return replace(target, app=replace(target.app, services=services))
+
+
+def _with_unchanged_optional(view: View, state: AppState, target: Target) -> Target:
+    """Let a rollback go past a failing dependency that it does not change.
+
+    The release that it leaves may be the cause, as when that overloads the database.
+    """
+    wanted = target.app.services
+    unchanged = {
+        spec.name
+        for spec in named(view, state.history.live.values())
+        if spec.name in wanted and is_same_spec(wanted[spec.name].spec, spec)
+    }
+    services = {
+        name: replace(
+            service,
+            depends_on=tuple(
+                replace(one, required=False) if one.service in unchanged else one
+                for one in service.depends_on
+            ),
+        )
+        for name, service in wanted.items()
     }
     return replace(target, app=replace(target.app, services=services))
 
