@@ -131,14 +131,23 @@ class Refresher:
         peers: Sequence[ServiceSpec],
         *,
         is_old: bool = False,
+        repeated: frozenset[str] = frozenset(),
     ) -> Refreshed:
-        """Refresh a spec, which is one of `peers`. Their networks must be named."""
+        """Refresh a spec, which is one of `peers`. Their networks must be named.
+
+        The variables in `repeated` reach their entries even with the same value, because an
+        Engine API client may have replaced those.
+        """
         new, uses = self.wanted(old, spec, is_old=is_old), self.finder.of(old, spec)
         changed = self.changed_names(old, new, uses)
         has_new_secrets = uses.secrets.keys() & (new.applied.secrets - old.applied.secrets)
         dropped = old.applied.named_values.keys() - new.applied.named_values.keys()
         result, written = Refreshed(spec=spec, source=new), dict[str, str]()
-        if (changed or has_new_secrets or dropped) and uses != Uses(at_deploy=uses.at_deploy):
+        tied = {key for key, names in uses.environment.items() if names & repeated}
+        tied -= new.applied.named_values.keys()
+        if (changed or has_new_secrets or dropped or tied) and uses != Uses(
+            at_deploy=uses.at_deploy
+        ):
             try:
                 result, written = self._from_files(result, old, peers, changed)
             except InvalidArgument as error:
@@ -151,6 +160,7 @@ class Refresher:
             for name in dropped
             if own.get(name) == entry_for(name, old.applied.named_values[name])
         }
+        entries |= {key: written[key] for key in tied & written.keys()}
         kept = self.settings.kept(spec.name)
         entries |= {
             name: entry_for(name, value)

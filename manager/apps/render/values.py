@@ -7,6 +7,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
+from manager.apps.intents.kinds import ChangeValues, Intent
 from manager.apps.records.settings import VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.rollbacks import KeptSettings
@@ -38,9 +39,10 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
     specs = named(view, (service.spec for service in target.app.services.values()))
     for spec in specs if target.deploy else ():
         _check_not_built_in(before, after, spec)
+    repeated = _set_variables(target.intent, after.settings.stored)
     results = {
         spec.name: refresher.refresh(
-            spec, sources[spec.name], specs, is_old=bool(target.restores)
+            spec, sources[spec.name], specs, is_old=bool(target.restores), repeated=repeated
         )
         for spec in specs
     }
@@ -79,6 +81,12 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
             if (found := confined_setting(refresher, sources[name], running.get(name), result))
         },
     )
+
+
+def _set_variables(intent: Intent, stored: Settings) -> frozenset[str]:
+    """Return the variables to which the command itself gives a value."""
+    keys = (intent.retried or ()) if isinstance(intent, ChangeValues) else ()
+    return frozenset({key.name for key in keys if key.kind == VARIABLE} & stored.values.keys())
 
 
 def restored_spec(
