@@ -24,7 +24,7 @@ from manager.apps.specs.service_watch import ServiceWatch, Trouble, is_lack_of_r
 from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
-from manager.orchestration.orchestrator.fallback import earlier_working_spec
+from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import name_of, unreachable
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -248,6 +248,7 @@ class ServiceRollout:
             is_own = has_same_tasks(service.spec, self.step.spec)
             is_own &= is_same_spec(service.spec, self.step.spec)
             is_own &= not is_same_spec(service.previous_spec, service.spec)
+            is_own &= not has_working_spec(self._view, service)  # the previous one has not
             if is_own or update_state(service) in ROLLBACK_STATES:
                 self.phase, self._undone_for = Phase.WATCHING, reason
                 self.show("Rolling back", reason)
