@@ -18,7 +18,7 @@ from shoal.model.apps.ledger import Author
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import AppRollout, Phase, StoredStep
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -55,17 +55,21 @@ def with_rollout_judged(
         version.services[name]
         for name, step in rollout.services.items()
         if version is not None and name in version.services
-        if step.now.failure is not None
-        or step.now.rolls_back_for
-        or (
-            rollout.is_running
-            and step.now.phase is Phase.WATCHING
-            and _has_crashed(view, version.services[name])
-        )
+        if _has_failed(view, rollout, step, version.services[name])
     ]
     if failed and not rollout.is_running:
         history = history.with_ledger(judged=rollout.uid)
     return with_failed_values(view, sealer, history, failed)
+
+
+def _has_failed(view: View, rollout: AppRollout, step: StoredStep, spec: ServiceSpec) -> bool:
+    if step.now.failure is None and not step.now.rolls_back_for:
+        is_watched = rollout.is_running and step.now.phase is Phase.WATCHING
+        return is_watched and _has_crashed(view, spec)
+    service = view.service_named(spec.name)
+    if step.action == "keep" and not is_same_spec(service and service.spec, spec):
+        return _has_crashed(view, spec)  # or a client has replaced a spec that was not on trial
+    return True
 
 
 def _has_crashed(view: View, spec: ServiceSpec) -> bool:
