@@ -22,7 +22,7 @@ class App(State):
     def is_partly_updated(self) -> bool | None:
         """Rule 7."""
         worker, web = self.specs.values()
-        if self.steps or self._is_half_way():
+        if self.steps or self._is_half_way() or self._may_be_mix():
             return None
         return self.is_mix or (worker.DB, worker.key) != (web.DB, web.key)
 
@@ -94,9 +94,9 @@ class App(State):
         }
         attempt = "answered" if self._is_after_failure() and self._is_idle(release) else ""
         self._begin("rollback", specs, "skip")
-        behind = (
-            self.asked.get(release, frozenset()) if release not in self.worked else frozenset()
-        )
+        behind = frozenset() if release in self.worked else self.asked.get(release)
+        if behind is None:  # no command has asked for this release
+            behind = frozenset(service for service in SERVICES if self.maybe())
         self._want(specs)
         self.asked[release], self.attempt = behind, attempt
         self.is_rollback = release != self.release or self.maybe()  # or it adds no version

@@ -44,6 +44,7 @@ class State:
         self.specs = dict.fromkeys(SERVICES, first)
         self.last_good = dict(self.specs)
         self.accepted = dict(self.specs)  # also what was deployed to a stopped service
+        self.untried = dict.fromkeys(SERVICES, ())  # the specs that a stopped service accepted
         self.health = dict.fromkeys(SERVICES, "good")  # or `trial`, or `broken`
         self.reverted = frozenset[str]()  # Swarm does not roll back a rollback
         self.stopped = frozenset[str]()
@@ -98,6 +99,13 @@ class State:
             return frozenset()
         if self.release in self.asked:
             return self.asked[self.release]
+        return self._unreached()
+
+    def _may_be_mix(self) -> bool:
+        """Whether half of a release happens to equal an older one, if with other values."""
+        return self.release in self.worked[:-1] and len(self._unreached()) == 1
+
+    def _unreached(self) -> frozenset[str]:
         return frozenset(
             s
             for s, image in zip(SERVICES, self.wanted, strict=True)
@@ -105,7 +113,8 @@ class State:
         )
 
     def _want(self, specs: Mapping[str, Spec]) -> None:
-        behind, self.covered = self._behind() - set(specs), frozenset(specs)
+        behind = self._unreached() if self._may_be_mix() and self.maybe() else self._behind()
+        behind, self.covered = behind - set(specs), frozenset(specs)
         self.wanted = tuple(spec.image for spec in (self.specs | specs).values())
         self.asked = self.asked | {self.wanted: behind}
         self.is_achieved = self.is_rollback = self.stays_failed = False
@@ -259,6 +268,8 @@ class State:
             return
         self.health[service] = "good"
         if not self._is_unpromoted(service):
+            if self.specs[service].task != self.last_good[service].task:
+                self.untried[service] = ()
             self.last_good[service] = self.accepted[service] = self.specs[service]
 
     def _is_unpromoted(self, service: str) -> bool:
@@ -273,8 +284,9 @@ class State:
         if not stays or self.specs[service].image == self.last_good[service].image:
             self.accepted[service] = self.last_good[service]
         for other in SERVICES:  # its untried values have failed with this version
-            if self.accepted[other].task != self.last_good[other].task and self.maybe():
-                self.accepted[other] = self.last_good[other]
+            for spec in (*reversed(self.untried[other]), self.last_good[other]):
+                if self.accepted[other].task != spec.task and self.maybe():
+                    self.accepted[other] = spec
         if (service == "worker" and self.shape.pauses) or (
             service in self.reverted and self.maybe()
         ):
@@ -318,11 +330,10 @@ class State:
     def _end(self, verdict: str) -> None:
         """Rule 6."""
         if verdict == "succeeded":
-            self.accepted |= {
-                s: step.spec
-                for s, step in self.steps.items()
-                if s in self.stopped and (not step.is_kept or self.maybe())
-            }
+            for service, step in self.steps.items():
+                if service in self.stopped and (not step.is_kept or self.maybe()):
+                    self.accepted[service] = step.spec
+                    self.untried[service] = (*self.untried[service][-1:], step.spec)
             specs = {service: step.spec for service, step in self.steps.items()}
             if (
                 specs.items() <= self.specs.items()
