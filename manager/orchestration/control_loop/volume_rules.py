@@ -32,10 +32,18 @@ def anonymous_volume_owners(view: View) -> Iterable[str]:
     )
 
 
-@on_change_of(Service, Task, NodeVolumeDetails, AppVersion)
+@on_change_of(Service, Task, NodeVolumeDetails, AppVersion, Node)
 def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
-    """Wake an app's service when its spec, tasks or reported volumes change."""
+    """Wake an app's service when its spec, tasks or reported volumes change.
+
+    A node's new session may end the wait for a volume that a restore did not find.
+    """
     match event.object:
+        case Node() as node:
+            if isinstance(event.before, Node) and event.before.is_connected:
+                return ()
+            tasks_here = view.tasks_of_node(node.id) if node.is_connected else ()
+            return {t.service_id for t in tasks_here if app_of(t.service_spec.labels)}
         case Task() as task:
             return (task.service_id,) if app_of(task.service_spec.labels) else ()
         case NodeVolumeDetails(details=details):
