@@ -58,8 +58,13 @@ def _is_proven(service: Service, tasks: Readiness, now: datetime | None) -> bool
 
 
 def last_crashed_spec(view: View, service: Service) -> ServiceSpec | None:
-    """Return the spec of the service's newest task that has ended by itself."""
-    ended = filter(ended_by_itself, view.tasks_of_service(service.id))
+    """Return the spec of the service's newest task that has ended by itself.
+
+    After an automatic rollback that is the spec which failed, even if the restored one crashes.
+    """
+    ended = [task for task in view.tasks_of_service(service.id) if ended_by_itself(task)]
+    if was_rolled_back(service):
+        ended = [t for t in ended if t.spec_version != service.spec_version] or ended
     task = max(ended, key=creation_order, default=None)
     return task.service_spec if task is not None else None
 

@@ -10,6 +10,7 @@ from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.rollout.scaling import client_update
+from manager.apps.specs.service_specs import with_replicas
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
@@ -19,6 +20,8 @@ from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import FailedPrecondition
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
 from tests.integration.compose.settings_app import with_app
 from tests.unit.manager.apps.app_cluster import APP, after, project
 
@@ -253,3 +256,21 @@ async def test_history_without_a_ledger_is_adopted(app):
     assert not (await deploy(app, "web:4")).changed
     await app.rollback()
     assert (web(app), app.env("web")["DB"]) == ("web:2", "three")
+
+
+@with_app
+async def test_later_crash_of_the_restored_spec_does_not_hide_a_failed_release(app):
+    await deploy(app, "web:1")
+    await scale(app, web=0)
+    await deploy(app, "crash")
+    service = app.cluster.service("web")
+    request = ServiceUpdate(spec=with_replicas(service.spec, 1), version=service.version)
+    await app.operations.services.update(service.id, request, client_update)
+    await asyncio.sleep(60)
+    (restored,) = map(app.cluster.memory.task, app.cluster.running("web"))
+    await app.cluster.report(restored, TaskStatus(state=TaskState.FAILED, err="killed"))
+    await asyncio.sleep(60)
+
+    assert app.cluster.versions()[2] == "failed"
+    assert (await app.rollback()).succeeded
+    assert web(app) == "web:1"
