@@ -63,13 +63,13 @@ def with_rollout_judged(
 
 
 def _has_failed(view: View, rollout: AppRollout, step: StoredStep, spec: ServiceSpec) -> bool:
-    if step.now.failure is None and not step.now.rolls_back_for:
+    if (failure := step.now.failure) is None and not step.now.rolls_back_for:
         is_watched = rollout.is_running and step.now.phase is Phase.WATCHING
         return is_watched and _has_crashed(view, spec)
     service = view.service_named(spec.name)
-    if step.action == "keep" and not is_same_spec(service and service.spec, spec):
-        return _has_crashed(view, spec)  # or a client has replaced a spec that was not on trial
-    return True
+    was_tried = step.action != "keep" and (failure is None or failure.rolled_back)
+    # Otherwise a client's change may have ended the step, which says nothing about its values.
+    return was_tried or is_same_spec(service and service.spec, spec) or _has_crashed(view, spec)
 
 
 def _has_crashed(view: View, spec: ServiceSpec) -> bool:
