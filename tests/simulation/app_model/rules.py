@@ -126,9 +126,10 @@ class App(State):
         self.health[service] = "trial"
 
     def _override(self, service: str, spec: Spec, *, is_known: bool) -> None:
-        """A waiting step may go on if the service returns to a spec that it had before."""
+        """A step may go on if it has nothing to revert. Any change ends a canary."""
         if (step := self.steps.get(service)) and step.phase != "done":
-            is_harmless = step.spec.task == spec.task or (is_known and step.phase == "waiting")
+            keeps = is_known and step.phase == "waiting" and not self._is_unwritten(service)
+            is_harmless = keeps or (step.spec.task == spec.task and step.phase != "canary")
             if not (is_harmless and self.maybe()):
                 self._interrupt(service)
         self._write(service, spec)

@@ -319,9 +319,14 @@ class State:
         self._fail_step(service)
 
     def _undo_dependency(self) -> None:
-        """Roll back what a failed hold has changed in production. A paused update may stay."""
+        """Roll back what a failed hold has changed in production.
+
+        A paused update may stay, and so may what `web` needs after a client has updated it.
+        """
         spec = self.steps["worker"].spec
-        if spec == self.specs["worker"] and (self.health["worker"] != "broken" or self.maybe()):
+        is_needed = self.steps["web"].spec.task == self.specs["web"].task
+        may_stay = is_needed or self.health["worker"] == "broken"
+        if spec == self.specs["worker"] and (not may_stay or self.maybe()):
             if self.maybe():
                 self._blame_values("worker", spec)
             self._restore("worker", self.last_good["worker"])
