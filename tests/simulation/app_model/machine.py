@@ -95,7 +95,7 @@ class Commands(RuleBasedStateMachine):
             self.run("rollback", {})
 
     def is_filler(self, *step: object) -> bool:
-        """Whether a step comes for the third time: Hypothesis pads examples with its simplest."""
+        """Whether it is the third equal step: Hypothesis pads examples with its simplest."""
         self._drawn.append(step)
         return self._drawn[-3:] == [step] * 3
 
