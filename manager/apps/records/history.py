@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
+from shoal.model.defaults import job_schedule
 from shoal.model.spec.service import ServiceSpec
 
 KEPT_VERSIONS = 10
@@ -98,6 +99,8 @@ class History(Struct, frozen=True, kw_only=True):
     def accepted(self, name: str) -> ServiceSpec:
         """Return the service's last spec that worked, or was deployed without being run."""
         spec, found = self.live[name], self.working(name)
+        if job_schedule(spec):
+            return self._accepted_scheduled(spec)
         if found is None or is_same_spec(found, spec):
             return spec
         for version in self.versions:
@@ -109,6 +112,26 @@ class History(Struct, frozen=True, kw_only=True):
             elif version.state is VersionState.FAILED and self._may_blame_values(version, spec):
                 found = self.working(name) or spec  # the untried values may be the cause
         return found
+
+    def _accepted_scheduled(self, spec: ServiceSpec) -> ServiceSpec:
+        """A cron job may wait long for a run. It loses only untried values that have failed."""
+        name, release = spec.name, self.release_number(spec)
+        same = [v for v in self.versions if self.release(v).get(name) == release]
+        doubtful = [
+            version.services[name]
+            for version in same
+            if version.state is VersionState.FAILED and is_of_settings(version)
+            if name in self.facts(version).untried
+        ]
+        earlier = (version.services[name] for version in reversed(same))
+        return next(
+            (
+                one
+                for one in (spec, *earlier)
+                if not any(is_same_spec(one, other) for other in doubtful)
+            ),
+            spec,
+        )
 
     def _may_blame_values(self, version: AppVersion, spec: ServiceSpec) -> bool:
         """Whether a failed version ran an override, or this spec with the working code."""
@@ -124,6 +147,7 @@ class History(Struct, frozen=True, kw_only=True):
 
         A broken service that is still there does not count against a deploy that left it out,
         nor against any release if it has never worked: a rollback would leave it alone too.
+        A rollback that has restored its services counts once another deploy has followed it.
         """
         running = self.release_of(self.live)
 
@@ -134,10 +158,15 @@ class History(Struct, frozen=True, kw_only=True):
                 and running.get(name) == self.release(version)[name]
             )
 
+        def has_worked(version: AppVersion) -> bool:
+            if version.state is VersionState.FAILED and self.facts(version).is_restored:
+                return bool(self.ledger.attempt) or version is not self.last_release_change()
+            return version.state is VersionState.DEPLOYED
+
         return [
             version
             for version in self.versions
-            if version.state is VersionState.DEPLOYED and not self.facts(version).behind
+            if has_worked(version) and not self.facts(version).behind
             if all(is_left_alone(version, name) for name in self.facts(version).unproven)
         ]
 

@@ -14,10 +14,11 @@ from manager.view import View, is_stopped
 from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.defaults import job_schedule
+from shoal.model.defaults import is_job, job_schedule
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase, RolloutCheck
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
 
 
 def observed(view: View, history: History, now: datetime | None) -> History:
@@ -77,7 +78,7 @@ def _with_first_runs(view: View, history: History, services: Mapping[str, Servic
             continue
         facts, spec = history.facts(version), version.services[name]
         facts = replace(facts, untried=tuple(other for other in facts.untried if other != name))
-        if is_same_spec(history.working(name), spec):
+        if is_same_spec(history.working(name), spec) or _has_run(view, service, spec):
             history = history.with_version(version, facts)
         elif (began := _failed_update(view, service, spec)) and began >= version.created_at:
             history = history.with_version(
@@ -94,8 +95,18 @@ def _untried(view: View, history: History, version: AppVersion) -> Iterable[str]
     return version.services if is_open and not (is_watched or facts.awaited) else facts.untried
 
 
+def _has_run(view: View, service: Service, spec: ServiceSpec) -> bool:
+    """Whether a cron job has completed a run with this spec."""
+    return bool(job_schedule(spec)) and any(
+        task.status.state is TaskState.COMPLETE and has_same_tasks(task.service_spec, spec)
+        for task in view.tasks_of_service(service.id)
+    )
+
+
 def _failed_update(view: View, service: Service, spec: ServiceSpec) -> datetime | None:
-    """Return when the service's last update began, if it has failed with this spec."""
+    """Return when the service's last update or job began, if it has failed with this spec."""
+    if is_job(spec) and not job_schedule(spec) and is_same_spec(service.spec, spec):
+        return max((t.created_at for t in readiness_of(view, service).given_up), default=None)
     status = service.update_status
     if status is None or not (status.state in PAUSED or was_rolled_back(service)):
         return None

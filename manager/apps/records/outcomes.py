@@ -15,8 +15,9 @@ from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import VersionState, app_of
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.changes import Change
+from shoal.model.defaults import is_job
 from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
 
@@ -36,7 +37,11 @@ def with_verdict(
     history = with_working(history, proven)
     has_failed = rollout.result is not None and not rollout.result.succeeded
     if version is not None and version.state is not VersionState.DEPLOYED:
-        history = history.with_version(replace(version, state=state, updated_at=now))
+        is_restored = has_failed and _has_restored(history, rollout, version)
+        history = history.with_version(
+            replace(version, state=state, updated_at=now),
+            replace(history.facts(version), is_restored=is_restored),
+        )
         if rollout.is_of_settings:
             return history
         if (
@@ -50,6 +55,19 @@ def with_verdict(
         return history.with_attempt(FAILED)
     outcome = ANSWERED if rollout.is_rollback else SUCCEEDED
     return history.with_attempt(outcome) if is_after_failure(history) else history
+
+
+def _has_restored(history: History, rollout: AppRollout, version: AppVersion) -> bool:
+    """Whether a rollback has failed only in jobs, and in unchanged specs that have worked."""
+    failed = {n: s for n, s in rollout.services.items() if s.now.phase is not Phase.SUCCEEDED}
+    return bool(version.restores and failed) and all(
+        (spec := version.services.get(name)) is not None
+        and (
+            is_job(spec)
+            or (step.action == "keep" and is_same_spec(history.working(name), spec))
+        )
+        for name, step in failed.items()
+    )
 
 
 def first_run_failures(

@@ -32,6 +32,8 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
             unchanged, before another version was stored.
         untried: the services that needed no task when they got their spec, nor since.
         refuted: those that have failed with it since, and are not in `failed_values` yet.
+        is_restored: it is a rollback that has failed, but only in jobs, or in services that it
+            did not change.
     """
 
     created_at: datetime
@@ -45,6 +47,7 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
     confirmed: tuple[str, ...] = ()
     untried: tuple[str, ...] = ()
     refuted: tuple[str, ...] = ()
+    is_restored: bool = False
 
 
 class Attempt(Struct, frozen=True, gc=False):
