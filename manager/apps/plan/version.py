@@ -84,6 +84,9 @@ class VersionPlan:
         facts = self._history.facts(last)
         if self._target.deploy:
             facts = replace(facts, behind=())
+        if self._target.deploy and last.state is not VersionState.DEPLOYED:
+            left_out = {*self._facts(last).unproven} - self._target.app.services.keys()
+            facts = replace(facts, unproven=tuple(sorted({*facts.unproven, *left_out})))
         if changes_services and last.state is not VersionState.UNFINISHED:
             new = self._facts(last)
             unproven = tuple(sorted({*facts.unproven, *new.unproven}))

@@ -37,6 +37,9 @@ def with_verdict(
     history = with_working(history, proven)
     has_failed = rollout.result is not None and not rollout.result.succeeded
     if version is not None and version.state is not VersionState.DEPLOYED:
+        left_out = {*history.facts(version).unproven} - rollout.services.keys()
+        if version.state is VersionState.FAILED and left_out and not rollout.is_of_settings:
+            state = VersionState.FAILED  # nothing has changed, and the broken one was left out
         is_restored = has_failed and _has_restored(history, rollout, version)
         history = history.with_version(
             replace(version, state=state, updated_at=now),
