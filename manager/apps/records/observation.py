@@ -160,15 +160,23 @@ def _silent_services(view: View, version: AppVersion) -> tuple[str, ...]:
 
 
 def unproven_services(history: History, specs: Specs) -> Iterator[str]:
-    """Yield the services whose specs have neither worked nor been deployed successfully."""
+    """Yield the services whose specs have neither worked nor been deployed successfully.
+
+    A spec that a client has brought back is on trial again.
+    """
     for name, spec in specs.items():
-        if not is_same_spec(history.working(name), spec) and not any(
-            version.state is VersionState.DEPLOYED
-            and name not in history.facts(version).unproven
-            and is_same_spec(version.services.get(name), spec)
-            for version in reversed(history.versions)
-        ):
+        if not (is_same_spec(history.working(name), spec) or _was_deployed(history, spec)):
             yield name
+
+
+def _was_deployed(history: History, spec: ServiceSpec) -> bool:
+    for version in reversed(history.versions):
+        if is_same_spec(version.services.get(spec.name), spec):
+            if spec.name in (facts := history.facts(version)).awaited:
+                return False
+            if version.state is VersionState.DEPLOYED and spec.name not in facts.unproven:
+                return True
+    return False
 
 
 def _health(view: View, history: History, service: Service, now: datetime | None) -> Health:
