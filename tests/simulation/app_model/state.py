@@ -64,6 +64,7 @@ class State:
         self.steps: dict[str, Step] = {}
         self.target: Release = ()  # of the rollout
         self.command = self.canary = ""
+        self.judges_release = False  # also a change of settings that has taken over a deploy
         self.has_failure = False
         self.verdict = "succeeded"
         self.is_refused: bool | None = False
@@ -173,7 +174,7 @@ class State:
 
     def _awaits_verdict(self) -> bool:
         is_wanted = all(step.spec.image in self.wanted for step in self.steps.values())
-        return is_wanted and self.command not in ("", "settings")
+        return is_wanted and self.judges_release
 
     def _events_of(self, service: str, spec: Spec) -> Iterator[tuple]:
         phase, is_stopped = self._phase(service), service in self.stopped
@@ -205,6 +206,7 @@ class State:
             return True  # it follows the running rollout
         self.steps = {service: Step(spec) for service, spec in specs.items()}
         self.target = tuple(spec.image for spec in (self.specs | specs).values())
+        self.judges_release = command != "settings" or (self.judges_release and self.maybe())
         self.command, self.canary = command, canary
         self.has_failure, self.verdict = False, "running"
         return True
@@ -350,13 +352,16 @@ class State:
         is_overtaken = self.target != self.wanted and self.command != "settings"
         if verdict == "succeeded" and is_overtaken and not self.is_achieved and self.maybe():
             self._note_worked(self.target)  # before a later `docker service update`
+        elif verdict == "failed" and is_overtaken and self.maybe():
+            self.attempt = "refused"  # its failure is newer than the client's change
         self.target = ()
         if self.command == "settings" and verdict == "succeeded":
             self.stays_failed = self.stays_failed and self.maybe()
         elif verdict == "failed" and self.release == self.wanted and not self.is_achieved:
             self.stays_failed = self.maybe()  # only a value or another command has failed it
         self.steps, self.verdict = {}, verdict
-        self.command, self.canary, self.has_failure = "", "", False
+        self.command = self.canary = ""
+        self.has_failure = self.judges_release = False
 
     def _achieve(self) -> None:
         self._note_worked(self.wanted)
