@@ -160,6 +160,8 @@ class Follower:
         """Send what is new; return the result, if there is one."""
         if (rollout := self._stored() or self._join_successor()) is None:
             return self._result_of_replaced()
+        if left := self._left_out_by(rollout):
+            return stopped(self._app, f"another request has taken over without {left}")
         self._check = self._check_of(rollout)
         self._seen, is_held = rollout, self._is_held(rollout)
         await lines.show(list(self._lines(rollout)))
@@ -178,6 +180,13 @@ class Follower:
             summary = f"Version {self.version} of {self._app} waits to be promoted or aborted"
             return RolloutResult(succeeded=True, summary=summary)
         return rollout.result
+
+    def _left_out_by(self, rollout: AppRollout) -> str:
+        """Return a service without a result that another deploy of this version skips."""
+        if self._seen is None or self._seen.app_version != rollout.app_version:
+            return ""
+        left = (step for name, step in self._steps().items() if name not in rollout.services)
+        return next((step.key for step in left if step.now.phase is not Phase.SUCCEEDED), "")
 
     def _join_successor(self) -> AppRollout | None:
         """Follow the change of settings that has taken over this rollout and includes it."""
