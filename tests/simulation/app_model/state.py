@@ -308,7 +308,10 @@ class State:
             self._want(self.specs)
 
     def _fail_step(self, service: str) -> None:
-        is_awaited = service == "web" and self._is_holding()
+        is_just_promoted = self.canary in HOLDS and self._phase("web") == "promoted"
+        is_awaited = service == "web" and (
+            self._is_holding() or (is_just_promoted and self.maybe())
+        )
         self.has_failure = True
         self._enter(service, "done")
         if is_awaited and (step := self.steps.get("worker")):
