@@ -10,7 +10,7 @@ from manager.apps.records.history import History
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import SECRET, SettingKey, Settings, read_settings
 from manager.apps.records.source_history import SourceHistory
-from manager.apps.specs.health import last_crashed_spec, was_rolled_back
+from manager.apps.specs.health import found_no_node, last_crashed_spec, was_rolled_back
 from manager.apps.specs.spec_entries import secret_ids
 from manager.store.encryption import Sealer
 from manager.view import View
@@ -56,6 +56,10 @@ def with_rollout_judged(
         for name, step in rollout.services.items()
         if version is not None and name in version.services
         if _has_failed(view, rollout, step, version.services[name])
+        if not (
+            found_no_node(view, step.now)
+            and _needs_same_node(version.services[name], history.working(name))
+        )
     ]
     if failed and not rollout.is_running:
         history = history.with_ledger(judged=rollout.uid)
@@ -70,6 +74,14 @@ def _has_failed(view: View, rollout: AppRollout, step: StoredStep, spec: Service
     was_tried = step.action != "keep" and (failure is None or failure.rolled_back)
     # Otherwise a client's change may have ended the step, which says nothing about its values.
     return was_tried or is_same_spec(service and service.spec, spec) or _has_crashed(view, spec)
+
+
+def _needs_same_node(spec: ServiceSpec, working: ServiceSpec | None) -> bool:
+    """Whether the specs differ only in their containers, which do not choose the node."""
+    if working is None:
+        return False
+    template = replace(spec.task_template, container_spec=working.task_template.container_spec)
+    return is_same_spec(replace(spec, task_template=template), working)
 
 
 def _has_crashed(view: View, spec: ServiceSpec) -> bool:

@@ -5,6 +5,7 @@ from enum import Enum, auto
 
 from manager.apps.specs.readiness import (
     IN_PROGRESS,
+    NO_NODE,
     PAUSED,
     Readiness,
     readiness_of,
@@ -16,7 +17,9 @@ from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
 from manager.view import View
 from shoal.model.defaults import job_schedule, update_rule
+from shoal.model.ids import TaskID
 from shoal.model.objects import Service
+from shoal.model.rollouts import StepState
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, UpdateState
 
@@ -67,6 +70,14 @@ def last_crashed_spec(view: View, service: Service) -> ServiceSpec | None:
         ended = [t for t in ended if t.spec_version != service.spec_version] or ended
     task = max(ended, key=creation_order, default=None)
     return task.service_spec if task is not None else None
+
+
+def found_no_node(view: View, step: StepState) -> bool:
+    """Whether a rollout has given a service up because no node could take its task."""
+    if (failure := step.failure) is not None:
+        return not failure.node if failure.task_id else failure.message == NO_NODE
+    task = view.task(TaskID(step.blamed_task))
+    return task is not None and task.node_id is None
 
 
 def was_rolled_back(service: Service) -> bool:

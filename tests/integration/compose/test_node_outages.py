@@ -1,0 +1,51 @@
+"""A node that is down says nothing about a value or a release."""
+
+import asyncio
+
+from msgspec.structs import replace
+
+from shoal.model.changes import Update
+from shoal.model.states import NodeState
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.unit.manager.apps.canary_cluster import with_canaries
+
+ON_W1 = 'deploy: {placement: {constraints: ["node.hostname==${NODE:-w1}"]}}'
+PINNED = "services: {web: {image: '%s', environment: ['DB=${DB:-one}'], " + ON_W1 + "}}"
+SHOP = "services: {web: {image: '%s', deploy: {placement: {constraints: [node.role==manager]}}}"
+SHOP += ", db: {image: db, " + ON_W1 + "}}"
+
+
+async def set_w1(app: SettingsApp, state: NodeState) -> None:
+    (node,) = (node for node in app.cluster.memory.nodes() if node.hostname == "w1")
+    await app.cluster.manager.write(Update(replace(node, state=state)))
+    await asyncio.sleep(60)
+
+
+@with_app
+async def test_value_that_found_no_node_travels_with_the_next_deploy(app: SettingsApp):
+    await app.deploy(PINNED % "web:1")
+    await set_w1(app, NodeState.DOWN)
+    assert not (await app.set(DB="two")).succeeded
+    assert not (await app.listed())["DB"].failed
+    await set_w1(app, NodeState.READY)
+    await app.deploy(PINNED % "web:2")
+    assert app.env("web") == {"DB": "two"}
+
+
+@with_canaries
+async def test_value_whose_canary_found_no_node_has_not_failed(canaries):
+    app = SettingsApp(canaries.shop)
+    routed = "x-shoal-domain: 'shop.test:80', image:"
+    await app.deploy(PINNED.replace("image:", routed) % "web:1")
+    (node,) = (node for node in app.cluster.memory.nodes() if node.hostname == "w1")
+    paused = replace(node, spec=replace(node.spec, availability="pause"))
+    await app.cluster.manager.write(Update(paused))
+    assert "no old task was touched" in (await app.set(DB="two")).failures[0].outcome
+    assert not (await app.listed())["DB"].failed
+
+
+@with_app
+async def test_value_that_chooses_a_missing_node_has_failed(app: SettingsApp):
+    await app.deploy(PINNED % "web:1")
+    assert not (await app.set(NODE="typo")).succeeded
+    assert (await app.listed())["NODE"].failed
