@@ -36,7 +36,7 @@ def observed(view: View, history: History, now: datetime | None) -> History:
     rollout = running_rollout(view, history.app)
     lasting = services.keys() - _unpromoted(history, rollout)
     history = with_working(history, (n for n in sorted(lasting) if health[n] is Health.PROVEN))
-    history = _with_first_runs(view, history, services)
+    history = _with_returned_nodes(view, _with_first_runs(view, history, services))
     for version in history.versions:
         facts, state = history.facts(version), version.state
         if not facts.unproven and state is not VersionState.UNFINISHED:
@@ -85,6 +85,19 @@ def _with_first_runs(view: View, history: History, services: Mapping[str, Servic
                 replace(version, state=VersionState.FAILED),
                 replace(facts, refuted=(*facts.refuted, name)),
             ).with_ledger(rolled_back_at=max(began, history.ledger.rolled_back_at))
+    return history
+
+
+def _with_returned_nodes(view: View, history: History) -> History:
+    """Count a version that only lacked nodes as deployed, once all of its services run."""
+    for version in history.versions:
+        facts = history.facts(version)
+        is_waiting = facts.awaits_nodes and version.state is VersionState.FAILED
+        if is_waiting and inferred_state(view, history, version) is VersionState.DEPLOYED:
+            history = history.with_version(
+                replace(version, state=VersionState.DEPLOYED),
+                replace(facts, awaits_nodes=False),
+            )
     return history
 
 

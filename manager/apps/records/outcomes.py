@@ -10,6 +10,7 @@ from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.observation import with_working
 from manager.apps.records.rollback_choice import is_after_failure
 from manager.apps.records.value_marks import with_failed_values
+from manager.apps.specs.health import found_no_node
 from manager.apps.specs.readiness import readiness_of
 from manager.store.encryption import Sealer
 from manager.view import View
@@ -41,9 +42,10 @@ def with_verdict(
         if version.state is VersionState.FAILED and left_out and not rollout.is_of_settings:
             state = VersionState.FAILED  # nothing has changed, and the broken one was left out
         is_restored = has_failed and _has_restored(history, rollout, version)
+        awaits_nodes = has_failed and _lacks_only_nodes(view, rollout)
         history = history.with_version(
             replace(version, state=state, updated_at=now),
-            replace(history.facts(version), is_restored=is_restored),
+            replace(history.facts(version), is_restored=is_restored, awaits_nodes=awaits_nodes),
         )
         if rollout.is_of_settings:
             return history
@@ -70,6 +72,14 @@ def _has_restored(history: History, rollout: AppRollout, version: AppVersion) ->
             or (step.action == "keep" and is_same_spec(history.working(name), spec))
         )
         for name, step in failed.items()
+    )
+
+
+def _lacks_only_nodes(view: View, rollout: AppRollout) -> bool:
+    """Whether a rollout has failed only in unchanged services that found no node."""
+    failed = [s for s in rollout.services.values() if s.now.phase is not Phase.SUCCEEDED]
+    return bool(failed) and all(
+        s.action == "keep" and found_no_node(view, s.now) for s in failed
     )
 
 

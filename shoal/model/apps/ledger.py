@@ -34,6 +34,7 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
         refuted: those that have failed with it since, and are not in `failed_values` yet.
         is_restored: it is a rollback that has failed, but only in jobs, or in services that it
             did not change.
+        awaits_nodes: it has failed only because services that it did not change had no node.
     """
 
     created_at: datetime
@@ -48,6 +49,7 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
     untried: tuple[str, ...] = ()
     refuted: tuple[str, ...] = ()
     is_restored: bool = False
+    awaits_nodes: bool = False
 
 
 class Attempt(Struct, frozen=True, gc=False):

@@ -49,3 +49,33 @@ async def test_value_that_chooses_a_missing_node_has_failed(app: SettingsApp):
     await app.deploy(PINNED % "web:1")
     assert not (await app.set(NODE="typo")).succeeded
     assert (await app.listed())["NODE"].failed
+
+
+async def deploy_without_database(app: SettingsApp) -> None:
+    await app.deploy(SHOP % "web:1")
+    await set_w1(app, NodeState.DOWN)
+    assert [failure.service for failure in (await app.deploy(SHOP % "web:2")).failures] == [
+        "db"
+    ]
+    assert app.cluster.versions() == {1: "deployed", 2: "failed"}
+
+
+@with_app
+async def test_release_has_worked_once_its_unchanged_database_is_back(app: SettingsApp):
+    await deploy_without_database(app)
+    await set_w1(app, NodeState.READY)
+    assert app.cluster.versions() == {1: "deployed", 2: "deployed"}
+    await app.deploy(SHOP % "crash")
+    await app.rollback()
+    assert app.cluster.images()["web"] == "web:2"
+
+
+@with_app
+async def test_release_that_was_left_before_its_database_returned_stays_failed(
+    app: SettingsApp,
+):
+    await deploy_without_database(app)
+    await app.rollback()
+    await set_w1(app, NodeState.READY)
+    assert app.cluster.images()["web"] == "web:1"
+    assert app.cluster.versions() == {1: "deployed", 2: "failed", 3: "deployed"}
