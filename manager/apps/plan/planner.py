@@ -439,7 +439,7 @@ class Planner:
         if isinstance(intent, Rollback) and is_idle:
             services = self._view.services_of_app(history.app)
             if not any(is_stopped(self._view, service) for service in services):
-                notices += (idle_rollback_notice(history, intent),)
+                notices += (idle_rollback_notice(self._view, history, intent),)
         return history, notices
 
     def _plan_bind_record(self) -> None:

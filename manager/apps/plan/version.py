@@ -35,6 +35,7 @@ from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import EDIT, SHOAL_DEPLOY, SHOAL_DOMAIN, AppVersion, VersionState
 from shoal.model.defaults import Mode, job_schedule, mode_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import DOMAIN_FROM_FLAG
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
@@ -205,7 +206,7 @@ def _source_of(intent: Intent) -> str:
             return SHOAL_DEPLOY if isinstance(intent, Deploy) else EDIT
 
 
-def idle_rollback_notice(history: History, intent: Rollback) -> str:
+def idle_rollback_notice(view: View, history: History, intent: Rollback) -> str:
     """Explain a rollback that changes nothing. It succeeds only if that may be meant."""
     restored = rollback_version(history, intent.version)
     runs = f"{history.app} already runs the release of version {restored.number}"
@@ -217,6 +218,21 @@ def idle_rollback_notice(history: History, intent: Rollback) -> str:
             f"nothing to roll back: version {restored.number} differs only in settings, which a"
             f" rollback keeps; {advice}"
         )
-    if last_attempt(history) == ANSWERED:
+    last, attempt = history.last_release_change(), last_attempt(history)
+    is_unreached = last.restores and history.release(last) != history.release(restored)
+    if is_unreached and not attempt and _has_failed_task(view, history.app):
+        raise FailedPrecondition(
+            f"the rollback to version {last.restores} failed, and {history.app} still runs the"
+            f" release of version {restored.number}; `shoal rollback {history.app}"
+            f" {last.restores}` tries again, and `shoal history {history.app}` lists the others"
+        )
+    if attempt == ANSWERED:
         raise FailedPrecondition(f"nothing to roll back: {runs}; {advice}")
     return f"the last deploy failed, and {runs}; {advice}"
+
+
+def _has_failed_task(view: View, app: str) -> bool:
+    """Whether a task has failed the app's last rollout, rather than a client's change."""
+    rollout = view.keyed(AppRollout, app)
+    steps = rollout.services.values() if rollout is not None else ()
+    return any(step.now.failure and step.now.failure.task_id for step in steps)

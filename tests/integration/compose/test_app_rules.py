@@ -274,3 +274,19 @@ async def test_later_crash_of_the_restored_spec_does_not_hide_a_failed_release(a
     assert app.cluster.versions()[2] == "failed"
     assert (await app.rollback()).succeeded
     assert web(app) == "web:1"
+
+
+@with_app
+async def test_repeating_a_rollback_that_failed_does_not_succeed(app):
+    await deploy(app, "web:1")
+    await deploy(app, "web:2")
+    crash = TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
+    app.cluster.start_fault = lambda _: crash
+    assert not (await app.rollback()).succeeded
+
+    with pytest.raises(
+        FailedPrecondition, match=r"rollback to version 1 failed.*shop 1` tries"
+    ):
+        await app.rollback()
+    await deploy(app, "web:3")
+    assert (await app.rollback()).succeeded

@@ -2,9 +2,11 @@
 
 import asyncio
 
+import pytest
 from msgspec.structs import replace
 
 from shoal.model.changes import Update
+from shoal.model.errors import FailedPrecondition
 from shoal.model.states import NodeState
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.canary_cluster import with_canaries
@@ -79,3 +81,13 @@ async def test_release_that_was_left_before_its_database_returned_stays_failed(
     await set_w1(app, NodeState.READY)
     assert app.cluster.images()["web"] == "web:1"
     assert app.cluster.versions() == {1: "deployed", 2: "failed", 3: "deployed"}
+
+
+@with_app
+async def test_repeating_a_rollback_that_found_no_node_does_not_succeed(app: SettingsApp):
+    await app.deploy(PINNED % "web:1")
+    await app.deploy("services: {web: {image: 'web:2'}}")
+    await set_w1(app, NodeState.DOWN)
+    assert not (await app.rollback()).succeeded
+    with pytest.raises(FailedPrecondition, match="the rollback to version 1 failed"):
+        await app.rollback()
