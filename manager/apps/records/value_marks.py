@@ -71,9 +71,10 @@ def _has_failed(view: View, rollout: AppRollout, step: StoredStep, spec: Service
         is_watched = rollout.is_running and step.now.phase is Phase.WATCHING
         return is_watched and _has_crashed(view, spec)
     service = view.service_named(spec.name)
+    is_live = service is not None and is_same_spec(service.spec, spec)
     was_tried = step.action != "keep" and (failure is None or failure.rolled_back)
     # Otherwise a client's change may have ended the step, which says nothing about its values.
-    return was_tried or is_same_spec(service and service.spec, spec) or _has_crashed(view, spec)
+    return was_tried or is_live or _has_crashed(view, spec)
 
 
 def _needs_same_node(spec: ServiceSpec, working: ServiceSpec | None) -> bool:
