@@ -18,6 +18,7 @@ from shoal.model.apps.ledger import Author
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of
+from shoal.model.canary.records import Canary
 from shoal.model.rollouts import AppRollout, Phase, StoredStep
 from shoal.model.spec.service import ServiceSpec
 
@@ -68,8 +69,12 @@ def with_rollout_judged(
 
 def _has_failed(view: View, rollout: AppRollout, step: StoredStep, spec: ServiceSpec) -> bool:
     if (failure := step.now.failure) is None and not step.now.rolls_back_for:
-        is_watched = rollout.is_running and step.now.phase is Phase.WATCHING
-        return is_watched and _has_crashed(view, spec)
+        # The stored step lags behind the updater and the canary.
+        canary = view.keyed(Canary, step.service_id or "")
+        return rollout.is_running and (
+            (step.now.phase is Phase.WATCHING and _has_crashed(view, spec))
+            or (canary is not None and canary.rollout == rollout.uid and canary.has_failed)
+        )
     service = view.service_named(spec.name)
     is_live = service is not None and is_same_spec(service.spec, spec)
     was_tried = step.action != "keep" and (failure is None or failure.rolled_back)
