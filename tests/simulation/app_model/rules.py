@@ -140,6 +140,7 @@ class App(State):
     def store(self, values: Mapping[str, str]) -> None:
         is_same = values.items() <= self.stored.items()
         self.stored |= values
+        self.retried -= set() if is_same else set(values)
         if not (is_same and self.has_failure and self.maybe()):  # that verdict comes later
             self.failed -= set(values)
 
@@ -167,6 +168,8 @@ class App(State):
         }
         if (specs or canary in HOLDS) and not self._begin("settings", specs, canary):
             self.stored, self.failed = before
+        elif specs and self.stored == before[0]:
+            self.retried |= before[1] - self.failed
 
     def _is_retried(self, service: str, values: Mapping[str, str]) -> bool:
         names = [name for name in values if service in REACHES[name] and name != "domain"]

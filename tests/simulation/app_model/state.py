@@ -51,12 +51,14 @@ class State:
 
         self.stored = first.values()
         self.failed = frozenset[str]()
+        self.retried = frozenset[str]()  # failed values that the rollout tries again
 
         self.wanted: Release = self.release
         self.worked: tuple[Release, ...] = (self.release,)
         self.is_achieved = True  # the last command that asked for a release has succeeded
         self.covered = frozenset(SERVICES)  # by that command
         self.asked: dict[Release, frozenset[str]] = {}  # with the services that it left behind
+        self.overtaken: Release = ()  # was on trial when a command changed the other service
         self.is_rollback = False
         self.stays_failed = False  # even if `docker service rollback` brings it back
         self.attempt = ""  # a `refused` deploy, or a failure that a rollback has `answered`
@@ -116,6 +118,9 @@ class State:
     def _want(self, specs: Mapping[str, Spec]) -> None:
         behind = self._unreached() if self._may_be_mix() and self.maybe() else self._behind()
         behind, self.covered = behind - set(specs), frozenset(specs)
+        on_trial = {s for s in SERVICES if self.last_good[s].image != self.specs[s].image}
+        if self.release == self.wanted and on_trial and on_trial.isdisjoint(specs):
+            self.overtaken = self.wanted
         self.wanted = tuple(spec.image for spec in (self.specs | specs).values())
         self.asked = self.asked | {self.wanted: behind}
         self.is_achieved = self.is_rollback = self.stays_failed = False
@@ -204,12 +209,19 @@ class State:
         is_repeated = specs == {service: step.spec for service, step in self.steps.items()}
         if is_repeated and canary == self.canary and self.maybe():
             return True  # it follows the running rollout
+        self._give_up_retries()
         self.steps = {service: Step(spec) for service, spec in specs.items()}
         self.target = tuple(spec.image for spec in (self.specs | specs).values())
         self.judges_release = command != "settings" or (self.judges_release and self.maybe())
         self.command, self.canary = command, canary
         self.has_failure, self.verdict = False, "running"
         return True
+
+    def _give_up_retries(self) -> None:
+        """A value whose retry is cut short may count as failed again."""
+        if self.retried and self.maybe():
+            self.failed |= self.retried
+        self.retried = frozenset()
 
     def _has_turn(self, service: str) -> bool:
         if self.shape.depends:
@@ -270,6 +282,10 @@ class State:
             return
         self.health[service] = "good"
         if not self._is_unpromoted(service):
+            if (image := self.specs[service].image) != self.last_good[service].image:
+                if image in self.overtaken and self.maybe():
+                    self._note_worked(self.overtaken)
+                self.overtaken = ()
             if self.specs[service].task != self.last_good[service].task:
                 self.untried[service] = ()
             self.last_good[service] = self.accepted[service] = self.specs[service]
@@ -357,9 +373,14 @@ class State:
             self._note_worked(self.target)  # before a later `docker service update`
         elif verdict == "failed" and is_overtaken and self.maybe():
             self.attempt = "refused"  # its failure is newer than the client's change
+        if verdict == "succeeded":
+            self.retried = frozenset()
+        self._give_up_retries()
         self.target = ()
         if self.command == "settings" and verdict == "succeeded":
             self.stays_failed = self.stays_failed and self.maybe()
+            if self.release in self.worked[:-1] and self.maybe():
+                self._note_worked(self.release)  # a failure has left it, and it works again
         elif verdict == "failed" and self.release == self.wanted and not self.is_achieved:
             self.stays_failed = self.maybe()  # only a value or another command has failed it
         self.steps, self.verdict = {}, verdict
