@@ -356,36 +356,32 @@ class State:
     def _end(self, verdict: str) -> None:
         """Rule 6."""
         if verdict == "succeeded":
-            for service, step in self.steps.items():
-                if service in self.stopped and (not step.is_kept or self.maybe()):
-                    self.accepted[service] = step.spec
-                    self.untried[service] = (*self.untried[service][-1:], step.spec)
-            specs = {service: step.spec for service, step in self.steps.items()}
-            if (
-                specs.items() <= self.specs.items()
-                and self.release != self.wanted
-                and self.command != "settings"
-                and self.maybe()
-            ):
-                self._want(specs)  # it has outlasted a failed `docker service update`
-        is_overtaken = self.target != self.wanted and self.command != "settings"
-        if verdict == "succeeded" and is_overtaken and not self.is_achieved and self.maybe():
-            self._note_worked(self.target)  # before a later `docker service update`
-        elif verdict == "failed" and is_overtaken and self.maybe():
-            self.attempt = "refused"  # its failure is newer than the client's change
-        if verdict == "succeeded":
-            self.retried = frozenset()
-        self._give_up_retries()
-        self.target = ()
-        if self.command == "settings" and verdict == "succeeded":
+            self._succeed()
+        else:
+            self._give_up_retries()
+            if self.target != self.wanted and self.command != "settings" and self.maybe():
+                self.attempt = "refused"  # its failure is newer than a client's change
+            if self.release == self.wanted and not self.is_achieved:
+                self.stays_failed = self.maybe()  # only a value or another command failed it
+        self.steps, self.target, self.verdict, self.retried = {}, (), verdict, frozenset()
+        self.command = self.canary = ""
+        self.has_failure = self.judges_release = False
+
+    def _succeed(self) -> None:
+        for service, step in self.steps.items():
+            if service in self.stopped and (not step.is_kept or self.maybe()):
+                self.accepted[service] = step.spec
+                self.untried[service] = (*self.untried[service][-1:], step.spec)
+        if self.command == "settings":
             self.stays_failed = self.stays_failed and self.maybe()
             if self.release in self.worked[:-1] and self.maybe():
                 self._note_worked(self.release)  # a failure has left it, and it works again
-        elif verdict == "failed" and self.release == self.wanted and not self.is_achieved:
-            self.stays_failed = self.maybe()  # only a value or another command has failed it
-        self.steps, self.verdict = {}, verdict
-        self.command = self.canary = ""
-        self.has_failure = self.judges_release = False
+            return
+        specs = {service: step.spec for service, step in self.steps.items()}
+        if specs.items() <= self.specs.items() and self.release != self.wanted and self.maybe():
+            self._want(specs)  # it has outlasted a failed `docker service update`
+        if self.target != self.wanted and not self.is_achieved and self.maybe():
+            self._note_worked(self.target)  # before a later `docker service update`
 
     def _achieve(self) -> None:
         self._note_worked(self.wanted)
