@@ -109,7 +109,7 @@ class History(Struct, frozen=True, kw_only=True):
                     return spec
                 if version.number > self.ledger.working[name]:
                     found = version.services[name]
-            elif version.state is VersionState.FAILED and self._may_blame_values(version, spec):
+            elif version.state is VersionState.FAILED and self._may_blame_values(version, name):
                 found = self.working(name) or spec  # the untried values may be the cause
         return found
 
@@ -133,13 +133,12 @@ class History(Struct, frozen=True, kw_only=True):
             spec,
         )
 
-    def _may_blame_values(self, version: AppVersion, spec: ServiceSpec) -> bool:
-        """Whether a failed version ran an override, or this spec with the working code."""
-        facts, name = self.facts(version), spec.name
+    def _may_blame_values(self, version: AppVersion, name: str) -> bool:
+        """Whether a failed version ran an override of the service, or its working code."""
+        facts = self.facts(version)
         return name in facts.awaited or (
-            is_same_spec(version.services.get(name), spec)
-            and name not in facts.untried
-            and self.release(version)[name] == self.release_number(self.working(name))
+            name not in facts.untried
+            and self.release(version).get(name) == self.release_number(self.working(name))
         )
 
     def worked(self) -> list[AppVersion]:
