@@ -93,12 +93,14 @@ class App(State):
             for service, image in zip(SERVICES, release, strict=True)
         }
         attempt = "answered" if self._is_after_failure() and self._is_idle(release) else ""
+        is_calm = not self._is_after_failure() and specs == self.specs
         self._begin("rollback", specs, "skip")
         behind = frozenset() if release in self.worked else self.asked.get(release)
         if behind is None:  # no command has asked for this release
             behind = frozenset(service for service in SERVICES if self.maybe())
         self._want(specs)
         self.asked[release], self.attempt = behind, attempt
+        self.is_achieved = is_calm and self.maybe()  # it may only start what was stopped
         self.is_rollback = release != self.release or self.maybe()  # or it adds no version
 
     def docker_update(self, service: str, spec: Spec) -> None:

@@ -209,7 +209,7 @@ class State:
         is_repeated = specs == {service: step.spec for service, step in self.steps.items()}
         if is_repeated and canary == self.canary and self.maybe():
             return True  # it follows the running rollout
-        self._give_up_retries()
+        self._cut_short()
         self.steps = {service: Step(spec) for service, spec in specs.items()}
         self.target = tuple(spec.image for spec in (self.specs | specs).values())
         self.judges_release = command != "settings" or (self.judges_release and self.maybe())
@@ -217,8 +217,10 @@ class State:
         self.has_failure, self.verdict = False, "running"
         return True
 
-    def _give_up_retries(self) -> None:
-        """A value whose retry is cut short may count as failed again."""
+    def _cut_short(self) -> None:
+        """Without a rollout's success, the failure that it was to settle may still count."""
+        if (self.command, self.attempt) == ("rollback", "answered") and self.maybe():
+            self.attempt = "refused"
         if self.retried and self.maybe():
             self.failed |= self.retried
         self.retried = frozenset()
@@ -358,9 +360,12 @@ class State:
         if verdict == "succeeded":
             self._succeed()
         else:
-            self._give_up_retries()
-            if self.target != self.wanted and self.command != "settings" and self.maybe():
-                self.attempt = "refused"  # its failure is newer than a client's change
+            self._cut_short()
+            is_overtaken = self.target != self.wanted
+            if self.command != "settings" and (
+                self.maybe() if is_overtaken else self.is_achieved
+            ):
+                self.attempt = "refused"  # no newer release hides its failure
             if self.release == self.wanted and not self.is_achieved:
                 self.stays_failed = self.maybe()  # only a value or another command failed it
         self.steps, self.target, self.verdict, self.retried = {}, (), verdict, frozenset()
