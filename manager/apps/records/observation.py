@@ -263,7 +263,10 @@ def inferred_state(view: View, history: History, version: AppVersion) -> Version
 
 
 def _is_doubtful(view: View, service: Service) -> bool:
-    return is_stopped(view, service) or bool(readiness_of(view, service).crashed)
+    is_monitored = service.update is not None and bool(service.update.slots)
+    return (
+        is_monitored or is_stopped(view, service) or bool(readiness_of(view, service).crashed)
+    )
 
 
 def _has_failed(view: View, service: Service, version: AppVersion) -> bool:
