@@ -248,6 +248,8 @@ class ServiceWriter:
 class StartWriter(ServiceWriter):
     """Starts a service for the action `create`, and replaces its tasks for `update`."""
 
+    _has_caught_up = False
+
     @override
     async def apply(self, step: ServiceStep) -> None:
         def decide() -> tuple[Change, ...]:
@@ -269,6 +271,10 @@ class StartWriter(ServiceWriter):
                 return waking(view, service.id, "it was started", now).changes
             return starting(view, service, now) if is_stopped(view, service) else ()
 
+        if step.action is Action.UPDATE and not self._has_caught_up:
+            # The previous spec shows what a client has changed, and a restart replaces it.
+            await AppRecords(self._operations, self._clock, self._app).catch_up()
+            self._has_caught_up = True
         if step.action is not Action.KEEP:
             await self._keep_evidence(step)
             await self.commit(lambda: Group(decide(), "started"))
