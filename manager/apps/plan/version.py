@@ -23,7 +23,7 @@ from manager.apps.records.rollback_choice import (
     rollback_version,
     way_further_back,
 )
-from manager.apps.records.versions import current_specs, next_version
+from manager.apps.records.versions import current_specs, next_version, running_rollout
 from manager.apps.render.domains import without_domains
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import resolved
@@ -65,10 +65,13 @@ class VersionPlan:
             is_same = not changes_services and are_same_specs(last.services, self._specs)
             if is_same or last.services == self._specs:
                 return self._repeated(last, changes_services=changes_services)
+        rollout = running_rollout(self._view, history.app)
+        watched = rollout.app_version if rollout is not None else 0
         unfinished = [
             version
             for version in history.versions
-            if version.state is VersionState.UNFINISHED and not history.facts(version).awaited
+            if version.state is VersionState.UNFINISHED
+            if version.number == watched or not history.facts(version).awaited
         ]
         current = history.current
         is_known = current is not None and (self._target.amends or current in history.worked())
