@@ -21,10 +21,9 @@ class App(State):
 
     def is_partly_updated(self) -> bool | None:
         """Rule 7."""
-        worker, web = self.specs.values()
         if self.steps or self._is_half_way() or self._may_be_mix():
             return None
-        return self.is_mix or (worker.DB, worker.key) != (web.DB, web.key)
+        return self.is_mix or self._has_mixed_values()
 
     def _is_half_way(self) -> bool:
         """Whether an update is paused or stopped, so that old tasks may be left."""
@@ -63,7 +62,9 @@ class App(State):
             choices = [self.wanted]
         else:
             choices = self.worked
-        if not choices or (self.attempt == "answered" and self._is_idle(choices[-1])):
+        has_failed = self.is_rollback and not (self.is_achieved or self.steps)
+        is_repeated = self.attempt == "answered" or (has_failed and self.maybe())
+        if not choices or (is_repeated and self._is_idle(choices[-1])):
             self.is_refused = True
         else:
             self.rollback_to(choices[-1])
@@ -75,10 +76,12 @@ class App(State):
         """Whether a rollback has nothing to do, not even to end a rollout or a stop."""
         if release != self.release or any(self._running(s) != self.specs[s] for s in SERVICES):
             return False
-        return (
-            not (self.steps or self.stopped or self.verdict == "failed" or self._is_half_way())
-            or self.maybe()
-        )
+        is_open = self.steps or self.stopped or self.verdict == "failed" or self._is_half_way()
+        return not (is_open or self._has_mixed_values()) or self.maybe()
+
+    def _has_mixed_values(self) -> bool:
+        worker, web = self.specs.values()
+        return (worker.DB, worker.key) != (web.DB, web.key)
 
     def _has_failed_spec(self) -> bool:
         return any(
@@ -234,5 +237,9 @@ class App(State):
         if self._phase("web") in ("canary", "promoted"):
             self._reject_canary()
         elif self._phase("web") == "written" and self.canary != "skip" and self.maybe():
-            self._fail_update("web")
+            if self.maybe():
+                self._fail_update("web")
+            else:  # a moment later
+                self.steps["web"] = self.steps["web"]._replace(is_judged=True)
+                self.health["web"] = "trial"
         self.is_refused = None

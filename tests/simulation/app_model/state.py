@@ -367,6 +367,9 @@ class State:
             ):
                 self.attempt = "refused"  # no newer release hides its failure
             if self.release == self.wanted and not self.is_achieved:
+                if self.command == "rollback" and self.release in self.worked and self.maybe():
+                    self._achieve()  # it needs no new proof
+                    self.attempt = "refused" * self.maybe()
                 self.stays_failed = self.maybe()  # only a value or another command failed it
         self.steps, self.target, self.verdict, self.retried = {}, (), verdict, frozenset()
         self.command = self.canary = ""
