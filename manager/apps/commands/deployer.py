@@ -29,7 +29,6 @@ from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import Action, DeployPlan, ObjectStep
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.records.adoption import adopted_history
-from manager.apps.records.app_records import AppRecords
 from manager.apps.records.history_store import existing_history, history_changes, read_history
 from manager.apps.records.observation import with_unanswered
 from manager.apps.records.rollback_choice import rollback_version
@@ -43,6 +42,7 @@ from manager.apps.render.target import Target
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.recording import followed_version, new_rollout, recording
 from manager.apps.rollout.service_writer import scaling
+from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
 from manager.apps.volumes.volume_options import changed_volumes

@@ -14,7 +14,6 @@ from manager.apps.commands.single_changes import Decide, SingleChanges
 from manager.apps.intents.fix import check_deploy_goes_on, fix_intent
 from manager.apps.intents.kinds import Fix
 from manager.apps.plan.planner import Action, ServiceStep
-from manager.apps.records.app_records import AppRecords
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import SECRET, read_settings
@@ -26,6 +25,7 @@ from manager.apps.rollout.progress import POLL_SECONDS
 from manager.apps.rollout.service_writer import ServiceWriter, StartWriter
 from manager.apps.specs.readiness import PAUSED, update_state
 from manager.apps.specs.service_specs import resolved
+from manager.apps.state.app_records import AppRecords
 from manager.apps.status.canaries import running_canary
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service

@@ -5,9 +5,9 @@ from datetime import timedelta
 from functools import partial
 
 from manager.apps.intents.selection import dependencies, named_services
-from manager.apps.records.app_records import AppRecords
 from manager.apps.rollout.progress import Send
 from manager.apps.rollout.service_stops import stopping
+from manager.apps.state.app_records import AppRecords
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations

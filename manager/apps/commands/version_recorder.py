@@ -11,12 +11,12 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from manager.apps.records.adoption import adopted_history
-from manager.apps.records.app_records import AppRecords
 from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.overrides import with_confirmed
 from manager.apps.records.version_notes import noting
 from manager.apps.records.versions import stored_versions
 from manager.apps.specs.health import was_rolled_back
+from manager.apps.state.app_records import AppRecords
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from shoal.common.clock import Clock, monotonic

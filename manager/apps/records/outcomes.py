@@ -1,26 +1,20 @@
 """Enters the verdict of a rollout or a start into the app's history."""
 
-from collections.abc import Sequence
 from datetime import datetime
 
 from msgspec.structs import replace
 
 from manager.apps.records.history import History
-from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.observation import with_working
 from manager.apps.records.rollback_choice import is_after_failure
-from manager.apps.records.value_marks import with_failed_values
 from manager.apps.specs.health import found_no_node
 from manager.apps.specs.readiness import readiness_of
-from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import AppVersion, VersionState, app_of
-from shoal.model.changes import Change
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import is_job
 from shoal.model.rollouts import AppRollout, Phase
-from shoal.model.spec.service import ServiceSpec
 
 
 def with_verdict(
@@ -81,24 +75,3 @@ def _lacks_only_nodes(view: View, rollout: AppRollout) -> bool:
     return bool(failed) and all(
         s.action == "keep" and found_no_node(view, s.now) for s in failed
     )
-
-
-def first_run_failures(
-    view: View, sealer: Sealer, spec: ServiceSpec, now: datetime
-) -> Sequence[Change]:
-    """Return the changes for a spec that was stored while it was stopped, and fails now."""
-    history = read_history(view, app_of(spec.labels), now)
-    since = history.ledger.working.get(spec.name, history.last_number)
-    untried = [
-        version
-        for version in history.versions
-        if version.number > since and version.state is VersionState.DEPLOYED
-        if is_same_spec(version.services.get(spec.name), spec)
-    ]
-    if not untried or is_same_spec(history.working(spec.name), spec):
-        return ()
-    for version in untried:
-        history = history.with_version(
-            replace(version, state=VersionState.FAILED, updated_at=now)
-        )
-    return history_changes(view, with_failed_values(view, sealer, history, [spec]))

@@ -8,7 +8,6 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.records.app_records import AppRecords
 from manager.apps.rollout.caller_rights import ACCOUNT_KINDS
 from manager.apps.rollout.canary.gate import StoredCanaryGate
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
@@ -18,6 +17,7 @@ from manager.apps.rollout.resuming import resumed_steps
 from manager.apps.rollout.service_group import ServiceGroup
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.rollout.writer import RolloutWriter
+from manager.apps.state.app_records import AppRecords
 from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.aio.waiting import wait_for_event

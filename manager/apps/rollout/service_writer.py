@@ -13,13 +13,13 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.plan.planner import Action, ServiceStep, service_change
-from manager.apps.records.app_records import AppRecords
-from manager.apps.records.outcomes import first_run_failures
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.specs.health import was_rolled_back
 from manager.apps.specs.readiness import update_state
 from manager.apps.specs.service_specs import with_force_update
+from manager.apps.state.app_records import AppRecords
+from manager.apps.state.failed_values import first_run_failures
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service

@@ -10,11 +10,11 @@ from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history_store import history_changes
 from manager.apps.records.observation import observed, with_unanswered
 from manager.apps.records.outcomes import with_verdict
-from manager.apps.records.value_marks import with_rollout_judged
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.scaling import is_overridden
 from manager.apps.rollout.service_writer import ServiceWriter
+from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
 from manager.ingress.certificates.records import put
 from manager.store.draft import Draft

@@ -290,3 +290,21 @@ async def test_repeating_a_rollback_that_failed_does_not_succeed(app):
         await app.rollback()
     await deploy(app, "web:3")
     assert (await app.rollback()).succeeded
+
+
+@with_app
+async def test_failure_does_not_condemn_a_value_that_only_another_service_uses(app):
+    files = """
+    services:
+      web:
+        image: ${WEB:-web}
+        healthcheck: {test: "true"}
+      worker:
+        image: worker
+        environment: {DB: "${DB:-one}"}
+        depends_on: {web: {condition: service_healthy}}
+    """
+    await app.deploy(files)
+    await app.set(WEB="modern", DB="two")
+    await app.set(WEB="web:2")
+    assert (web(app), app.env("worker")["DB"]) == ("web:2", "two")

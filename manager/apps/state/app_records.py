@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.history_store import history_changes, read_history
 from manager.apps.records.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
-from manager.apps.records.value_marks import with_rollout_judged
+from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
