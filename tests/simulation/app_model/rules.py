@@ -101,10 +101,11 @@ class App(State):
         behind = frozenset() if release in self.worked else self.asked.get(release)
         if behind is None:  # no command has asked for this release
             behind = frozenset(service for service in SERVICES if self.maybe())
+        is_known = release in (self.release, self.wanted)
         self._want(specs)
         self.asked[release], self.attempt = behind, attempt
         self.is_achieved = is_calm and self.maybe()  # it may only start what was stopped
-        self.is_rollback = release != self.release or self.maybe()  # or it adds no version
+        self.is_rollback = not is_known or self.maybe()  # or it adds no version
 
     def docker_update(self, service: str, spec: Spec) -> None:
         earlier, is_open = self.wanted, not self.is_achieved
