@@ -23,9 +23,11 @@ def with_verdict(
     """Note how a rollout has ended. A version that succeeded once stays deployed."""
     version = history.numbered(rollout.app_version) if rollout.is_last_version else None
     specs = version.services if version is not None else history.live
+    untried = history.facts(version).untried if version is not None else ()
     proven = (
         name
         for name, step in rollout.services.items()
+        if name not in untried  # it may have been started just now
         if step.now.phase is Phase.SUCCEEDED and (service := view.service_named(name))
         if is_same_spec(specs.get(name), service.spec) and readiness_of(view, service).ready
     )
