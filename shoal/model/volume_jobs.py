@@ -67,13 +67,17 @@ class RestoreJob(FullJSON, frozen=True, kw_only=True):
 
 
 class BackedUp(FullJSON, frozen=True, kw_only=True):
-    """A new snapshot. `size`: the bytes read; `added`: those that the repository lacked."""
+    """A new snapshot. `size`: the bytes read; `added`: those that the repository lacked.
+
+    `doubts` are those of the `warnings` that say that it may be inconsistent, or lacks data.
+    """
 
     snapshot: str
     content: SnapshotContent
     size: int
     added: int
     warnings: tuple[str, ...] = ()
+    doubts: tuple[str, ...] = ()
 
 
 class Staged(FullJSON, frozen=True, kw_only=True):

@@ -44,6 +44,7 @@ class VolumeBackup:
         self._volume = plain_volume(engine, job.volume)
         self._files = Path(self._volume.mountpoint)
         self._warnings: list[str] = []
+        self._doubts: list[str] = []
 
     async def run(self) -> BackedUp:
         reader = f"a backup ({new_hex_id()[:12]})"
@@ -58,7 +59,8 @@ class VolumeBackup:
             content=content,
             size=saved.total_bytes_processed,
             added=saved.data_added,
-            warnings=tuple(self._warnings),
+            warnings=(*self._doubts, *self._warnings),
+            doubts=tuple(self._doubts),
         )
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
@@ -98,13 +100,14 @@ class VolumeBackup:
             name, tags = dump.format.file_name, self._tags(content)
             saved = await snapshots.save_dump(self._restic, name, output, tags)
         self._warnings += script.warnings
+        self._doubts += script.doubts
         return saved
 
     async def _save_files(
         self, users: Sequence[VolumeUser], content: SnapshotContent
     ) -> Summary:
         directories = await asyncio.to_thread(data_directories, self._files)
-        self._warnings += dump_choice.file_copy_warnings(directories, users)
+        self._doubts += dump_choice.file_copy_warnings(directories, users)
         async with AsyncExitStack() as stack:
             if stopped := dump_choice.stopped_databases(directories, users):
                 await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
@@ -114,7 +117,7 @@ class VolumeBackup:
                 directory = await stack.enter_async_context(staging_directory(self._engine))
                 async with guarded(partial(check_room, directory, "a copy of a database")):
                     copies = await copy_databases(self._files, directory)
-                self._warnings += copies.warnings
+                self._doubts += copies.warnings
             self._report("saving files")
             tags = self._tags(content)
             return await snapshots.save_files(self._restic, self._files, tags, copies)

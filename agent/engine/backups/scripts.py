@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 from agent.engine.container import Container
 from agent.engine.execs import Execs
-from agent.volumes.backups.databases.database import WARNING, Launch
+from agent.volumes.backups.databases.database import DOUBT, WARNING, Launch
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, first_of
 from shoal.model.shoal_labels import DUMP_TIMEOUT
@@ -53,6 +53,7 @@ class Script:
 
     Attributes:
         warnings: what the script has to tell the user, once it has succeeded.
+        doubts: why its output may be inconsistent or incomplete.
     """
 
     def __init__(
@@ -64,6 +65,7 @@ class Script:
         self._text = text
         self._env = env
         self.warnings: tuple[str, ...] = ()
+        self.doubts: tuple[str, ...] = ()
 
     async def read(self, silent_seconds: float) -> AsyncGenerator[bytes, None]:
         """Yield the output. It ends without an error only if the script has succeeded."""
@@ -123,11 +125,12 @@ class Script:
             raise FailedPrecondition(
                 f"{self._title} failed with exit code {status}: {reason}".removesuffix(": ")
             )
-        self.warnings = tuple(
-            printable(line.removeprefix(WARNING))
-            for line in said.splitlines()
-            if line.startswith(WARNING)
-        )
+        self.warnings, self.doubts = _marked(said, WARNING), _marked(said, DOUBT)
+
+
+def _marked(output: str, mark: str) -> tuple[str, ...]:
+    lines = (line for line in output.splitlines() if line.startswith(mark))
+    return tuple(printable(line.removeprefix(mark)) for line in lines)
 
 
 async def _feed(process: asyncio.subprocess.Process, data: AsyncIterable[bytes]) -> bool:

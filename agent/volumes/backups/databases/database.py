@@ -2,7 +2,8 @@
 
 The scripts are POSIX shell, and run in the database's container. They get passwords from
 variables and files, and pass none as an argument. `$SHOAL_WAIT` is how many seconds they wait
-for the server. They report to the user with `warn` and `fail`.
+for the server. They report to the user with `warn` and `fail`, and with `doubt` if a dump
+may be inconsistent or lacks data.
 """
 
 import re
@@ -10,11 +11,12 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-WARNING = "shoal-warning: "
+WARNING, DOUBT = "shoal-warning: ", "shoal-doubt: "
 
 _HELPERS = rf"""
 set -eu
 warn() {{ printf '{WARNING}%s\n' "$*" >&2; }}
+doubt() {{ printf '{DOUBT}%s\n' "$*" >&2; }}
 fail() {{ printf '%s\n' "$*" >&2; exit 1; }}
 
 # Prints the first of these variables that is set, or the file that its _FILE variant names.
