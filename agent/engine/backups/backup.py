@@ -1,10 +1,12 @@
 """Backs up one volume of this node: as a database's dump, or its files or their snapshot."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, suppress
 from functools import partial
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from agent.engine.backups import dump_choice
 from agent.engine.backups.dump_choice import Dump, VolumeUser
@@ -18,15 +20,16 @@ from agent.engine.volume_replacement import (
     running_users,
     staging_directory,
 )
-from agent.volumes.backups import snapshots
+from agent.volumes.backups import other_files, snapshots
 from agent.volumes.backups.databases.detection import DATABASES, DataDirectory, data_directories
+from agent.volumes.backups.databases.own_files import OWN_FILES
 from agent.volumes.backups.snapshots import Summary
 from agent.volumes.backups.sqlite_copies import copy_databases
 from shoal.common.backup.restic import Restic
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Conflict, NotFound
 from shoal.model.volume_jobs import BackedUp, BackupJob
-from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
+from shoal.model.volumes.snapshot_content import OTHER_FILES, PART, DumpFormat, SnapshotContent
 
 _SERVER_WAIT_SECONDS = 120
 
@@ -68,10 +71,7 @@ class VolumeBackup:
         name = self._volume.name
         has_snapshots = self._engine.volumes.is_replicated(name)
         if dump := dump_choice.choose_dump(name, users, has_snapshots=has_snapshots):
-            content = SnapshotContent(
-                format=dump.format, dumped_by=dump.source.service, labels=labels
-            )
-            return content, await self._save_dump(dump, content)
+            return await self._save_with_dump(dump, users, labels)
         content = SnapshotContent(labels=labels)
         if not has_snapshots:
             return content, await self._save_files(users, content)
@@ -85,6 +85,45 @@ class VolumeBackup:
         uids = (record.uid for record in records if record.name == self._volume.name)
         instance = next(uids, self._volume.created_at.isoformat())  # the same on both nodes
         return {**self._job.tags, **content.tags(), "instance": instance}
+
+    async def _save_with_dump(
+        self, dump: Dump, users: Sequence[VolumeUser], labels: Mapping[str, str]
+    ) -> tuple[SnapshotContent, Summary]:
+        """Save the other files first: a dump's snapshot then means that all is there."""
+        user = next(user for user in users if user.id == dump.container)
+        content = SnapshotContent(
+            format=dump.format, dumped_by=dump.source.service, labels=labels, image=user.image
+        )
+        if (others := await self._save_other_files(dump, users)) is None:
+            return content, await self._save_dump(dump, content)
+        names = OWN_FILES[dump.format].written_from.values()
+        content = replace(
+            content,
+            other_files=others.snapshot_id,
+            directory=dump.path,
+            variables={name: user.env.get(name, "") for name in names},
+        )
+        saved = await self._save_dump(dump, content)
+        return content, replace(
+            saved,
+            total_bytes_processed=saved.total_bytes_processed + others.total_bytes_processed,
+            data_added=saved.data_added + others.data_added,
+        )
+
+    async def _save_other_files(
+        self, dump: Dump, users: Sequence[VolumeUser]
+    ) -> Summary | None:
+        if (own := OWN_FILES.get(dump.format)) is None:  # a user's command stands for all files
+            return None
+        find = partial(other_files.excluded, directory=dump.path, own=own)
+        if (excluded := await asyncio.to_thread(find, self._files)) is None:
+            return None
+        tags = {PART: OTHER_FILES}
+        if not self._engine.volumes.is_replicated(self._volume.name):
+            return await self._save_live_files(users, tags, excluded)
+        async with files_to_read(self._engine, self._volume.name) as files:
+            excluded = await asyncio.to_thread(find, files) or []
+            return await snapshots.save_files(self._restic, files, tags, excluded=excluded)
 
     async def _save_dump(self, dump: Dump, content: SnapshotContent) -> Summary:
         self._report(f"dumping {dump.source.service}")
@@ -111,6 +150,12 @@ class VolumeBackup:
         async with AsyncExitStack() as stack:
             if stopped := dump_choice.stopped_databases(directories, users):
                 await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
+            return await self._save_live_files(users, self._tags(content))
+
+    async def _save_live_files(
+        self, users: Sequence[VolumeUser], tags: Mapping[str, str], excluded: Sequence[str] = ()
+    ) -> Summary:
+        async with AsyncExitStack() as stack:
             copies = None
             if users:
                 self._report("copying SQLite databases")
@@ -119,8 +164,7 @@ class VolumeBackup:
                     copies = await copy_databases(self._files, directory)
                 self._doubts += copies.warnings
             self._report("saving files")
-            tags = self._tags(content)
-            return await snapshots.save_files(self._restic, self._files, tags, copies)
+            return await snapshots.save_files(self._restic, self._files, tags, copies, excluded)
 
     async def _check_stopped(self, databases: Iterable[DumpFormat]) -> None:
         for container in self._writers():

@@ -38,12 +38,13 @@ class VolumeUser(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Dump(msgspec.Struct, frozen=True):
-    """The dump that stands for a volume. `directory`: the data's path in the container."""
+    """A volume's dump. The data is at `path` in the volume, `directory` in the container."""
 
     container: str
     source: DumpSource
     format: DumpFormat
     directory: str
+    path: str = ""
 
 
 def choose_dump(
@@ -87,7 +88,7 @@ def _dumps(volume: str, user: VolumeUser, source: DumpSource) -> Iterator[Dump]:
             if found.format is DumpFormat.REDIS and path != (settings.path or _REDIS_DIRECTORY):
                 continue  # any empty volume looks like that of Redis
             if is_wanted and found.is_alone and path and user.serves(found.format):
-                yield Dump(user.id, source, found.format, path)
+                yield Dump(user.id, source, found.format, path, found.path)
 
 
 def _path_in_container(mount: MountPoint, found: DataDirectory) -> str:
@@ -127,8 +128,9 @@ def file_copy_warnings(
     directories: Sequence[DataDirectory], users: Sequence[VolumeUser]
 ) -> Iterator[str]:
     """Yield a warning for each running database whose files are copied, unless by choice."""
-    for found in filter(_has_own_files, directories):
-        sources = [user.source for user in users if user.serves(found.format)]
+    for found in {found.format: found for found in directories if found.has_files}.values():
+        servers = [user for user in users if user.serves(found.format)]
+        sources = [user.source for user in servers if not _dumps_redis_elsewhere(user, found)]
         if not sources or any(source and source.settings.is_off for source in sources):
             continue
         if not any(sources):
@@ -136,11 +138,18 @@ def file_copy_warnings(
         elif found.is_alone:
             advice = f"give its service the label {DUMP_COMMAND}"
         else:
-            advice = "it is dumped only if the volume has nothing else"
+            advice = "it is dumped only if the volume has no other database"
         yield (
             f"the files of a running {DATABASES[found.format].name} were copied, and may not be"
             f" consistent: {advice}"
         )
+
+
+def _dumps_redis_elsewhere(user: VolumeUser, found: DataDirectory) -> bool:
+    """Whether files of Redis are only copies, since another volume has its dump."""
+    if found.format is not DumpFormat.REDIS or (source := user.source) is None:
+        return False
+    return any(next(_dumps(mount.name, user, source), None) for mount, _ in user.volumes)
 
 
 def stopped_databases(

@@ -26,6 +26,7 @@ _CHUNK_BYTES = 256 << 10
 _ERROR_BYTES = 16 << 10
 _ERROR_LINES = 4
 _LINE_LENGTH = 300
+_CAUSE = re.compile(r"\b(ERROR|FATAL|PANIC)\b")
 _SECRET_NAME = re.compile("PASS|PWD|SECRET|TOKEN|AUTH$|KEY$")
 _SHORTEST_SECRET = 4
 
@@ -39,13 +40,20 @@ def variables(env: tuple[str, ...]) -> dict[str, str]:
 
 
 def last_lines(output: str, env: Mapping[str, str]) -> str:
-    """Return the end of a program's messages as one line, without passwords from `env`."""
+    """Return the end of a program's messages as one line, without passwords from `env`.
+
+    It has the last error, however many lines of details follow that.
+    """
     secrets = (value for name, value in env.items() if _SECRET_NAME.search(name))
     for secret in sorted(secrets, key=len, reverse=True):
         if len(secret) >= _SHORTEST_SECRET and not secret.startswith("/"):
             output = output.replace(secret, "***")
     lines = (" ".join(line.split())[:_LINE_LENGTH] for line in output.splitlines())
-    return printable("; ".join([line for line in lines if line][-_ERROR_LINES:]))
+    filled = [line for line in lines if line]
+    causes, last = list(filter(_CAUSE.search, filled)), filled[-_ERROR_LINES:]
+    if causes and causes[-1] not in last:
+        last[0] = causes[-1]
+    return printable("; ".join(last))
 
 
 class Script:
@@ -89,6 +97,10 @@ class Script:
         if is_empty:
             raise FailedPrecondition(f"{self._title} wrote nothing to its standard output")
 
+    async def run(self) -> None:
+        """Run the script without input; raise unless it succeeds."""
+        await self.write(_nothing())
+
     async def write(self, data: AsyncIterable[bytes]) -> None:
         """Give the script its input; raise unless it takes all of it and succeeds."""
         try:
@@ -126,6 +138,12 @@ class Script:
                 f"{self._title} failed with exit code {status}: {reason}".removesuffix(": ")
             )
         self.warnings, self.doubts = _marked(said, WARNING), _marked(said, DOUBT)
+
+
+async def _nothing() -> AsyncIterator[bytes]:
+    chunk: bytes
+    for chunk in ():
+        yield chunk
 
 
 def _marked(output: str, mark: str) -> tuple[str, ...]:

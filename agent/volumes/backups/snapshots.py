@@ -5,6 +5,7 @@ import os
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from urllib.parse import unquote
 
 import msgspec
 
@@ -15,7 +16,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic, ResticError, tag_arguments
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotContent
 
 _VIEW = Path(__file__).with_name("view_program.py")
 _SOME_UNREAD = 3
@@ -34,10 +35,15 @@ class Summary(msgspec.Struct, frozen=True):
 
 
 async def save_files(
-    restic: Restic, volume: Path, tags: Mapping[str, str], copies: SqliteCopies | None = None
+    restic: Restic,
+    volume: Path,
+    tags: Mapping[str, str],
+    copies: SqliteCopies | None = None,
+    excluded: Sequence[str] = (),
 ) -> Summary:
     """Save a volume's directory, whose files may change or vanish meanwhile."""
     arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
+    arguments += (f"--exclude={pattern}" for pattern in excluded)
     if copies is not None:
         arguments.append(f"--exclude-file={copies.excludes}")
     view = view_of(volume, "ro", copies.directory if copies is not None else None)
@@ -65,6 +71,21 @@ async def save_dump(
     async with restic.output(*arguments, *tag_arguments(tags), stdin=dump) as output:
         await _read_summary(output, found)
     return _only(found)
+
+
+class _Tagged(msgspec.Struct, frozen=True):
+    tags: tuple[str, ...] = ()
+
+
+async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
+    """Read a snapshot's tags, of which a manager of an earlier version passes on only some."""
+    printed = await restic.run("cat", "--quiet", "--", "snapshot", snapshot)
+    try:
+        tags = msgspec.json.decode(printed[printed.find(b"{") :], type=_Tagged).tags
+    except msgspec.MsgspecError as error:
+        raise FailedPrecondition(f"cannot read snapshot {snapshot[:8]}: {error}") from error
+    pairs = (tag.partition("=") for tag in tags)
+    return SnapshotContent.of({unquote(key): unquote(value) for key, _, value in pairs})
 
 
 async def restore_files(restic: Restic, snapshot: str, directory: Path) -> Path:

@@ -16,6 +16,11 @@ from shoal.model.formats.json_names import FullJSON
 
 FILES_DIRECTORY = "_data"
 """The directory in a snapshot of files that has the volume's content, owner and mode."""
+PART, OTHER_FILES = "part", "other-files"
+"""A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`.
+
+Without the usual tags, earlier versions neither list that snapshot nor delete it.
+"""
 
 
 class DumpFormat(StrEnum):
@@ -40,11 +45,19 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
     Attributes:
         dumped_by: the service that wrote the dump, by its name in the app.
         labels: the volume's labels.
+        image: the image that wrote the dump; only for messages.
+        other_files: the snapshot of the files that the dump does not stand for, if any.
+        directory: where in those files the database was.
+        variables: those from which the image writes the settings among those files.
     """
 
     format: DumpFormat | None = None
     dumped_by: str = ""
     labels: Mapping[str, str] = field(default_factory=dict)
+    image: str = ""
+    other_files: str = ""
+    directory: str = ""
+    variables: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def kind(self) -> str:
@@ -54,6 +67,11 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
         tags = {"kind": self.kind, "labels": msgspec.json.encode(self.labels).decode()}
         if self.format is not None:
             tags |= {"format": self.format.value, "dumped-by": self.dumped_by}
+        if self.image:
+            tags["image"] = self.image
+        if self.other_files:
+            tags |= {OTHER_FILES: self.other_files, "directory": self.directory}
+            tags["variables"] = msgspec.json.encode(self.variables).decode()
         return tags
 
     @classmethod
@@ -65,6 +83,10 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
                 format=DumpFormat(tags.get("format", "")) if kind == "dump" else None,
                 dumped_by=tags.get("dumped-by", ""),
                 labels=msgspec.json.decode(tags.get("labels", "{}"), type=dict[str, str]),
+                image=tags.get("image", ""),
+                other_files=tags.get(OTHER_FILES, ""),
+                directory=tags.get("directory", ""),
+                variables=msgspec.json.decode(tags.get("variables", "{}"), type=dict[str, str]),
             )
         except (ValueError, msgspec.MsgspecError) as error:
             raise FailedPrecondition(

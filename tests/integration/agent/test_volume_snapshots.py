@@ -11,11 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from agent.volumes.backups import snapshots
+from agent.volumes.backups import other_files, snapshots
+from agent.volumes.backups.databases.own_files import OWN_FILES
 from agent.volumes.backups.sqlite_copies import copy_databases
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(600)]
 
@@ -98,6 +100,39 @@ async def test_owners_modes_links_attributes_holes_and_odd_names_survive(restic,
     assert described(restored) == described(volume)
     assert (restored / "same").samefile(restored / "program")
     assert (restored / "disk").stat().st_blocks * 512 < 2 << 20
+
+
+@pytest.mark.parametrize(
+    ("kind", "own", "others"),
+    [
+        (
+            "postgres",
+            "PG_VERSION base/1/2 pg_wal/0",
+            "pg_hba.conf pg_dumps/base exports/global",
+        ),
+        ("mysql", "ibdata1 #innodb_redo/1 binlog.000001 s[h]op/t.ibd a/db.opt", "sql/a.sql"),
+        ("mongodb", "WiredTiger.wt journal/1 shop/collection/1.wt", "keyfile"),
+        ("redis", "dump.rdb appendonlydir/a.manifest", "users.acl nodes.conf old/dump.rdb"),
+    ],
+)
+async def test_other_files_are_saved_without_those_of_the_database(
+    restic, volume, tmp_path, kind, own, others
+):
+    wanted = {"base", *(f"d[a]ta*/{name}" for name in others.split())}
+    for name in (*wanted, *(f"d[a]ta*/{name}" for name in own.split())):
+        (volume / name).parent.mkdir(parents=True, exist_ok=True)
+        (volume / name).touch()
+    excluded = other_files.excluded(volume, "d[a]ta*", OWN_FILES[DumpFormat(kind)])
+    content = SnapshotContent(
+        format=DumpFormat(kind), image="a,b:1", other_files="0a", variables={"A": "b=c"}
+    )
+
+    saved = await snapshots.save_files(restic, volume, content.tags(), excluded=excluded)
+    (staged := tmp_path / "staged").mkdir()
+    restored = await snapshots.restore_files(restic, saved.snapshot_id, staged)
+
+    assert {str(p.relative_to(restored)) for p in restored.rglob("*") if p.is_file()} == wanted
+    assert await snapshots.content_of(restic, saved.snapshot_id) == content
 
 
 async def test_files_that_vanish_during_a_backup_do_not_fail_it(restic, volume):

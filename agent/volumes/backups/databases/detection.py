@@ -1,8 +1,10 @@
 """Finds the databases in a volume by their files. Blocking; follows no symbolic link."""
 
+import errno
 import os
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
+from fnmatch import fnmatchcase
 from itertools import islice
 from pathlib import Path
 
@@ -10,6 +12,7 @@ import msgspec
 
 from agent.volumes.backups.databases import mongodb, mysql, postgres, redis
 from agent.volumes.backups.databases.database import Database
+from agent.volumes.backups.databases.own_files import OWN_FILES, OwnFiles
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 DATABASES: Mapping[DumpFormat, Database] = {
@@ -19,54 +22,75 @@ DATABASES: Mapping[DumpFormat, Database] = {
     DumpFormat.REDIS: redis.REDIS,
 }
 _MAX_DEPTH = 3
-_MAX_ENTRIES = 30
+_MAX_ENTRIES, _MAX_TOP_ENTRIES = 30, 1000
 """Of a directory with more entries than this, no subdirectory is searched."""
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 _OF_HOME = (".bash", ".lesshst", ".profile", ".viminfo")
+_BEFORE_REDIS_SAVES = ".* *.conf *.acl *.log *.md"
 
 
 class DataDirectory(msgspec.Struct, frozen=True):
     """A database's directory, relative to the volume.
 
-    `is_alone`: the volume has nothing else, so a dump can stand for all of it.
+    Attributes:
+        is_alone: the volume has no other database, so this one's dump can stand for it.
+        has_files: false for a volume to which Redis may only not have written yet.
     """
 
     format: DumpFormat
     path: str
     is_alone: bool
+    has_files: bool = True
 
 
 def data_directories(volume: Path) -> list[DataDirectory]:
     """Return the databases near the top of a volume. An empty volume may be Redis's."""
-    descriptor = os.open(volume, _DIRECTORY)
-    try:
-        return list(_search(descriptor, (), is_alone=True))
-    finally:
-        os.close(descriptor)
+    with _below(volume, "") as top:
+        found = list(_search(top, ()))
+        may_be_redis = all(matches(e.name, _BEFORE_REDIS_SAVES) for e in _entries(top, 0))
+    # A file of Redis is complete at any time, and may as well be a copy that a user made.
+    found = [(kind, path) for kind, path in found if kind is not DumpFormat.REDIS] or found[:1]
+    if not found and may_be_redis:
+        return [DataDirectory(DumpFormat.REDIS, "", is_alone=True, has_files=False)]
+    return [DataDirectory(kind, path, is_alone=len(found) == 1) for kind, path in found]
 
 
-def _search(
-    directory: int, path: tuple[str, ...], *, is_alone: bool
-) -> Iterator[DataDirectory]:
+def own_entries(volume: Path, path: str, own: OwnFiles) -> tuple[set[str], set[str]]:
+    """Return the names in a data directory that are the database's, and the others."""
+    with _below(volume, path) as directory:
+        names = set(os.listdir(directory))
+        owned = {n for n in names if matches(n, own.names) or _holds(directory, n, own)}
+    return owned, names - owned
+
+
+def matches(name: str, patterns: str) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in patterns.split())
+
+
+def _search(directory: int, path: tuple[str, ...]) -> Iterator[tuple[DumpFormat, str]]:
     for kind, database in DATABASES.items():
         if any(_exists(directory, marker) for marker in database.markers):
-            yield DataDirectory(kind, "/".join(path), is_alone)
+            yield kind, "/".join(path)
             return
-    with os.scandir(directory) as listing:
-        entries = list(islice(filter(_is_data, listing), _MAX_ENTRIES + 1))
-    if len(entries) > _MAX_ENTRIES:
-        return
-    if not path and all(redis.OWN_FILES.fullmatch(entry.name) for entry in entries):
-        yield DataDirectory(DumpFormat.REDIS, "", is_alone=True)
-        return
-    if len(path) < _MAX_DEPTH:
-        filled = [entry.name for entry in entries if not _is_empty(directory, entry.name)]
-        for name in filled:
+    entries = _entries(directory, len(path))
+    if any(matches(entry.name, OWN_FILES[DumpFormat.REDIS].names) for entry in entries):
+        yield DumpFormat.REDIS, "/".join(path)
+    if len(path) < _MAX_DEPTH and len(entries) <= _most_entries(len(path)):
+        for name in sorted(entry.name for entry in entries):
             with (
                 suppress(FileNotFoundError, NotADirectoryError),
                 _opened(directory, name) as child,
             ):
-                yield from _search(child, (*path, name), is_alone=is_alone and len(filled) == 1)
+                yield from _search(child, (*path, name))
+
+
+def _most_entries(depth: int) -> int:
+    return _MAX_ENTRIES if depth else _MAX_TOP_ENTRIES
+
+
+def _entries(directory: int, depth: int) -> list[os.DirEntry[str]]:
+    with os.scandir(directory) as listing:
+        return list(islice(filter(_is_data, listing), _most_entries(depth) + 1))
 
 
 def _is_data(entry: os.DirEntry[str]) -> bool:
@@ -79,16 +103,31 @@ def _exists(directory: int, name: str) -> bool:
     return os.access(name, os.F_OK, dir_fd=directory, follow_symlinks=False)
 
 
-def _is_empty(directory: int, name: str) -> bool:
+def _holds(directory: int, name: str, own: OwnFiles) -> bool:
+    """Whether an entry is a directory that the database made for some of its tables."""
+    if not own.contents:
+        return False
     try:
-        with _opened(directory, name) as child, os.scandir(child) as listing:
-            return next(listing, None) is None
+        with _opened(directory, name) as child:
+            names = os.listdir(child)
     except (FileNotFoundError, NotADirectoryError):
         return False
+    return any(matches(found, own.contents) for found in names)
 
 
 @contextmanager
-def _opened(directory: int, name: str) -> Iterator[int]:
+def _below(volume: Path, path: str) -> Iterator[int]:
+    with ExitStack() as stack:
+        directory = stack.enter_context(_opened(None, str(volume)))
+        for name in path.split("/") if path else ():
+            if name == "..":
+                raise NotADirectoryError(errno.ENOTDIR, "it is outside of the volume")
+            directory = stack.enter_context(_opened(directory, name))
+        yield directory
+
+
+@contextmanager
+def _opened(directory: int | None, name: str) -> Iterator[int]:
     descriptor = os.open(name, _DIRECTORY, dir_fd=directory)
     try:
         yield descriptor

@@ -19,7 +19,8 @@ from shoal.model.volumes.dump_settings import DumpSettings
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 POSTGRES = [DataDirectory(DumpFormat.POSTGRES, "", is_alone=True)]
-EMPTY = [DataDirectory(DumpFormat.REDIS, "", is_alone=True)]
+EMPTY = [DataDirectory(DumpFormat.REDIS, "", is_alone=True, has_files=False)]
+REDIS = [DataDirectory(DumpFormat.REDIS, "", is_alone=True)]
 OWN = {"dump": "export-all", "restore": "import-all"}
 
 
@@ -47,15 +48,19 @@ def user(image="postgres:17", volumes=None, *, programs=("postgres",), env=None,
             "18/docker/PG_VERSION .psql_history lost+found/1 data/",
             [("postgres", "18/docker", True)],
         ),
-        ("pgdata/PG_VERSION uploads/cat.png", [("postgres", "pgdata", False)]),
-        ("pgdata/PG_VERSION .env", [("postgres", "pgdata", False)]),
+        ("pgdata/PG_VERSION uploads/cat.png", [("postgres", "pgdata", True)]),
+        ("pgdata/PG_VERSION .gitkeep old.rdb", [("postgres", "pgdata", True)]),
+        (" ".join([*map(str, range(50)), "pg/PG_VERSION"]), [("postgres", "pg", True)]),
         ("17/PG_VERSION 18/PG_VERSION", [("postgres", "17", False), ("postgres", "18", False)]),
         ("ibdata1 shop/t.ibd", [("mysql", "", True)]),
         ("WiredTiger", [("mongodb", "", True)]),
         ("dump.rdb appendonlydir/a.aof", [("redis", "", True)]),
         ("", [("redis", "", True)]),
-        ("dump.rdb users.acl", []),
-        ("dump.rdb .cache/model.bin", []),
+        ("dump.rdb users.acl", [("redis", "", True)]),
+        (".gitkeep redis.conf", [("redis", "", True)]),
+        ("db/dump.rdb", [("redis", "db", True)]),
+        ("dump.rdb old/dump.rdb", [("redis", "", True)]),
+        ("uploads/cat.png", []),
     ],
 )
 def test_databases_are_found_by_their_files(tmp_path: Path, files: str, expected) -> None:
@@ -105,8 +110,10 @@ def test_server_is_dumped_and_not_a_helper_with_the_same_image() -> None:
         (user("bitnami/postgresql"), "give its service the label shoal.backup.dump"),
         (
             user(volumes={"/v": [DataDirectory(DumpFormat.POSTGRES, "pg", is_alone=False)]}),
-            "only if the volume has nothing else",
+            "only if the volume has no other database",
         ),
+        (user("bitnami/redis", {"/v": REDIS}, programs=["redis-server"]), "shoal.backup.dump"),
+        (user("redis", {"/v": REDIS, "/data": REDIS}, programs=["redis-server"]), ""),
         (user(dump="False"), ""),
     ],
 )
