@@ -109,5 +109,4 @@ class VolumeJobs:
         (target := directory / FILES_DIRECTORY).mkdir()
         images = self._images()
         loading = DumpLoading(self._engine, self._store, images, job.loader, job.format, report)
-        async with restic.output("dump", job.snapshot, f"/{job.format.file_name}") as dump:
-            return await loading.run(job.volume, dump, target)
+        return await loading.run(job.volume, restic, job.snapshot, target)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.backup.volumes.catalog import run_id, saved_of_app, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
+from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.repository import Repository, RepositoryDamaged
 from manager.backup.volumes.repository_retention import expired
 from manager.backup.volumes.status import (
@@ -200,7 +201,8 @@ class BackupJob:
         if record.damage or record.unverified_since:  # an old backup may be the only intact one
             return
         snapshots = await repository.snapshots()
-        await repository.forget(expired(snapshots, self._schedule.volumes.retention, now))
+        old = expired(snapshots, self._schedule.volumes.retention, now)
+        await repository.forget(with_other_files(old, snapshots, now))
         if is_urgent or now - (record.pruned_at or record.created_at) >= PRUNE_EVERY:
             await repository.prune()
             await self._store(pruned_at=now)
