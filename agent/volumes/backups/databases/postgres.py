@@ -28,15 +28,43 @@ connect() {
 """
 
 # A restore has only this volume, so every table has to be in the default tablespace.
-_DUMP = "exec pg_dumpall --no-password --no-tablespaces"
+# pg_dumpall omits the settings and rights of the two databases that every server has. They go
+# between the roles and the first database, where pg_dump has them for any other.
+_DUMP = r"""
+properties=
+for name in $(sql -c "SELECT datname FROM pg_database
+    WHERE datallowconn AND datname IN ('postgres', 'template1')"); do
+    part=$(pg_dump --no-password --no-tablespaces --create --schema-only \
+        --schema=pg_catalog --exclude-schema=pg_catalog "$name")
+    properties=$(printf '%s\n' "$properties" "$part" | sed "/^CREATE DATABASE $name WITH /d")
+done
+with_properties() {
+    while IFS= read -r line; do
+        case $line in '\connect '*) printf '%s\n' "$properties" "$line"; break ;; esac
+        printf '%s\n' "$line"
+    done
+    pass_on
+}
+trap 'exit 1' TERM
+{ pg_dumpall --no-password --no-tablespaces || kill $$; } | with_properties
+"""
 
 # The roles come first in a dump. The superuser exists, and keeps the service's password.
+#
+# A dump empties search_path, so a function that names another without its schema fails in an
+# index or a generated column. Before its first table, each database gets its own path, the
+# extensions' schemas, and those whose functions cannot be mistaken for another schema's.
 _LOAD = r"""
+export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off'
+PGOPTIONS="$PGOPTIONS -c synchronous_commit=local"
 database=$(setting POSTGRES_DB)
 database=${database:-$PGUSER}
 role=$(sql -c 'SELECT quote_ident(current_user)' </dev/null)
-sql -v name="$database" <<'END'
-SELECT format('DROP DATABASE %I', datname) FROM pg_database
+sql -o /dev/null -v name="$database" <<'END'
+SELECT format('ALTER DATABASE %I ALLOW_CONNECTIONS false', datname),
+    format('SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid = %s', oid),
+    format('DROP DATABASE %I', datname)
+FROM pg_database
 WHERE datname = :'name' AND datname NOT IN ('postgres', 'template0', 'template1') \gexec
 END
 
@@ -52,8 +80,21 @@ without_superuser() {
     done
     pass_on
 }
-without_superuser | PGOPTIONS='-c timescaledb.restoring=on -c statement_timeout=0' \
-    sql -o /dev/null
+path="SELECT pg_catalog.set_config('search_path', concat_ws(', ', 'pg_catalog', \
+(SELECT nullif(reset_val, '') FROM pg_settings WHERE name = 'search_path'), 'public', \
+(SELECT string_agg(DISTINCT extnamespace::regnamespace::text, ', ') FROM pg_extension), \
+(SELECT string_agg(id::regnamespace::text, ', ') FROM (SELECT id FROM \
+    (SELECT pronamespace AS id, min(pronamespace) OVER w = max(pronamespace) OVER w AS alone \
+    FROM pg_proc WINDOW w AS (PARTITION BY proname)) AS functions \
+    GROUP BY id HAVING bool_and(alone)) AS schemas)), false);"
+with_search_path() {
+    table='^-- Name: .*; Type: TABLE; '
+    LC_ALL=C sed -e '/^COPY .* FROM stdin;$/,/^\\\.$/b' \
+        -e "/^-- Dumped by pg_dump /,/$table/s/$table/$path &/" ||
+        [ $? = 141 ] || kill $$ # 141: psql has ended, and says why
+}
+without_superuser | with_search_path |
+    PGOPTIONS="$PGOPTIONS -c timescaledb.restoring=on" sql -o /dev/null
 
 created=$(sql -v name="$database" <<'END'
 SELECT string_agg(datname, ', ') FROM pg_database WHERE NOT datistemplate
@@ -68,14 +109,23 @@ others=$(sql -c "SELECT string_agg(rolname, ', ') FROM pg_authid
 [ -z "$others" ] || warn "these roles have their passwords of the backup again: $others"
 for name in $(sql -c 'SELECT oid FROM pg_database WHERE NOT datistemplate'); do
     PGDATABASE=$(sql -c "SELECT datname FROM pg_database WHERE oid = $name") \
-        psql --no-psqlrc --no-password -q -c ANALYZE
+        psql --no-psqlrc --no-password -q -c ANALYZE ||
+        warn "a database has no statistics yet, and may be slow: run ANALYZE in it"
 done
+[ "$(sql -c 'SHOW archive_mode')" = off ] ||
+    warn "the write-ahead log begins again: give archive_command a new, empty archive"
 """
 
 
 def _for_loading(launch: Launch, _: str) -> Launch:
-    """Keep the write-ahead log in the restored volume: no other volume is replaced."""
-    return Launch({**launch.env, "POSTGRES_INITDB_WALDIR": ""}, launch.command)
+    """Keep the write-ahead log in the restored volume: no other volume is replaced.
+
+    The jobs of pg_cron would change tables that are half loaded.
+    """
+    command = tuple(launch.command)
+    if "postgres" in command[:2] or (command[1:2] == ("-c",) and "entrypoint" in command[0]):
+        command += ("-c", "cron.launch_active_jobs=off")
+    return Launch({**launch.env, "POSTGRES_INITDB_WALDIR": ""}, command)
 
 
 POSTGRES = Database(

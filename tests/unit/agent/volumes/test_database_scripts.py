@@ -2,8 +2,10 @@
 
 import pytest
 
+from agent.engine.backups.scripts import last_lines
 from agent.volumes.backups.databases.database import Launch
 from agent.volumes.backups.databases.mongodb import MONGODB
+from agent.volumes.backups.databases.postgres import POSTGRES
 from agent.volumes.backups.databases.redis import REDIS
 from agent.volumes.backups.snapshots import unreadable_files
 
@@ -39,6 +41,24 @@ def test_redis_password_port_and_file_are_found(command, expected) -> None:
 )
 def test_mongodb_loads_a_dump_outside_its_replica_set(command, expected) -> None:
     assert MONGODB.for_loading(Launch({}, command), "").command == expected
+
+
+@pytest.mark.parametrize(
+    ("command", "is_off"),
+    [
+        (["docker-entrypoint.sh", "postgres", "-c", "cron.database_name=shop"], True),
+        (["docker-entrypoint.sh", "-c", "cron.database_name=shop"], True),
+        (["sh", "-c", "exec docker-entrypoint.sh postgres"], False),
+    ],
+)
+def test_postgres_runs_no_cron_jobs_while_it_loads_a_dump(command, is_off) -> None:
+    added = POSTGRES.for_loading(Launch({}, command), "").command[len(command) :]
+    assert added == ("-c", "cron.launch_active_jobs=off") * is_off
+
+
+def test_message_of_a_failed_script_keeps_the_error_before_its_details() -> None:
+    output = "NOTICE: a\nERROR:  no function\nLINE 1: b\n  ^\nHINT: c\nQUERY: d\nCONTEXT: e\n"
+    assert last_lines(output, {}) == "ERROR: no function; HINT: c; QUERY: d; CONTEXT: e"
 
 
 def test_read_error_is_told_from_a_vanished_file_in_both_formats_of_restic() -> None:
