@@ -53,6 +53,7 @@ from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.releases import ClusterFormat
+from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
@@ -267,6 +268,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(
             *(BackupSchedule, VolumeSchedule, VolumeBackupRecord, AppRestore),
             *(VolumeClaim, AnonymousVolumes, VolumeHold, Service, Node),
+            RestoreTestRecord,
         ),
         batch_seconds=0.2,
         needed_if=_has_volume_backups,

@@ -56,6 +56,7 @@ from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
@@ -156,6 +157,8 @@ KINDS = (
     Kind(VolumeRequest, Owner.VOLUME, Lifetime.CUSTOM),
     Kind(VolumeClaim, Owner.VOLUME, Lifetime.CUSTOM),  # <service name>/<slot>.<volume>
     Kind(VolumeBackupRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
+    Kind(BackupDoubt, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
+    Kind(RestoreTestRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(ClusterFormat, Owner.CLUSTER, Lifetime.CUSTOM),  # format
     Kind(Alert, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
     Kind(AlertChannel, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>

@@ -11,7 +11,13 @@ from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup.schedule import check_destination
-from manager.backup.volumes import restore_plan, restore_requests, restore_rights, selection
+from manager.backup.volumes import (
+    restore_plan,
+    restore_requests,
+    restore_rights,
+    restore_tests,
+    selection,
+)
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.repositories import Repositories
@@ -25,6 +31,7 @@ from shoal.model.api.volume_backups import (
     BackupRequest,
     BackupSource,
     RestoreRequest,
+    RestoreTestRequest,
     VolumeSelection,
 )
 from shoal.model.capabilities import Capability
@@ -82,6 +89,17 @@ class VolumeBackupHandlers:
         await self._check_leader()
         await self._write(
             lambda: selection.request_backup(self._memory, app, request, self._now())
+        )
+        return await self.status(call)
+
+    @handles(shoal_routes.APP_RESTORE_TEST)
+    async def test_restore(self, call: Call) -> web.StreamResponse:
+        app, request = call.parts["app"], await call.body(RestoreTestRequest)
+        await self._backend.read(call)
+        restore_requests.check_idle(self._memory, app)
+        await self._check_leader(Capability.RESTORE_TESTS)
+        await self._write(
+            lambda: restore_tests.request_tests(self._memory, app, request, self._now())
         )
         return await self.status(call)
 
@@ -171,11 +189,11 @@ class VolumeBackupHandlers:
         await self._check_leader()
         return await relay_to_leader(self._backend, call, body)
 
-    async def _check_leader(self) -> None:
+    async def _check_leader(self, needed: Capability = Capability.VOLUME_BACKUPS) -> None:
         leader = self._backend.leader()
         if leader and leader != self._operations.me and (node := self._memory.node(leader)):
             ask = partial(agent_http.get, self._backend.agents)
-            await require_new_nodes(ask, (node,), Capability.VOLUME_BACKUPS)
+            await require_new_nodes(ask, (node,), needed)
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._operations.writer.write(lambda: (decide(), None))

@@ -53,6 +53,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
@@ -113,7 +114,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | PrivateRouteNames()
             ):
                 continue
-            case LastBackup() | VolumeBackupRecord() | AppRestore():
+            case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():
                 yield _of_backup(after)
             case VolumeHold() | VolumeRequest():
                 yield from _of_volume(change, after, group.reason)
@@ -233,9 +234,15 @@ def _of_canary(view: Tables, change: Change, canary: Canary) -> Iterator[Descrip
         yield Description("canary", _CANARY_ACTIONS[canary.phase], service.spec.name, detail)
 
 
-def _of_backup(record: LastBackup | VolumeBackupRecord | AppRestore) -> Description:
+def _of_backup(
+    record: LastBackup | VolumeBackupRecord | AppRestore | RestoreTestRecord,
+) -> Description:
     if isinstance(record, LastBackup):
         return Description("backup", "create", "")
+    if isinstance(record, RestoreTestRecord):
+        return Description(
+            "app", "test-restore", record.app, f"volume {record.id.split('/')[2]}"
+        )
     if isinstance(record, VolumeBackupRecord):
         return Description("app", "backup", record.app, f"volume {record.id.split('/')[2]}")
     if record.has_ended:

@@ -50,6 +50,7 @@ DUMP_COMMAND = "shoal.backup.dump"
 LOAD_COMMAND = "shoal.backup.restore"
 DUMP_PATH = "shoal.backup.path"
 DUMP_TIMEOUT = "shoal.backup.timeout"
+RESTORE_TEST = "shoal.backup.test"
 
 
 def update_deadline(labels: Mapping[str, str]) -> timedelta | None:
@@ -193,6 +194,7 @@ OF_SERVICES: Mapping[str, Check] = {
     LOAD_COMMAND: _command_correction,
     DUMP_PATH: _path_correction,
     DUMP_TIMEOUT: _duration_correction,
+    RESTORE_TEST: _bool_correction,
 }
 """Validators by service label. A name ending in a dot matches as a prefix."""
 OF_PAYLOADS: Mapping[str, Check] = {REPLACE: _bool_correction}

@@ -4,6 +4,7 @@ POST /shoal/volume-jobs/backup            `BackupJob`; answers lines of `JobEven
 POST /shoal/volume-jobs/stage             `RestoreJob`; answers lines of `JobEvent`, and keeps
                                           the staged files until the manager disconnects
 POST /shoal/volume-jobs/staged/ID/swap    replaces the volume's files with the staged ones
+POST /shoal/volume-jobs/test              `RestoreTestJob`; answers lines of `JobEvent`
 """
 
 from collections.abc import Mapping
@@ -87,6 +88,22 @@ class Staged(FullJSON, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
 
 
+class RestoreTestJob(FullJSON, frozen=True, kw_only=True):
+    """Test a snapshot of `size` bytes. One of `writers` reads a database among its files."""
+
+    restore: RestoreJob
+    size: int = 0
+    writers: tuple[DumpLoader, ...] = ()
+
+
+class Tested(FullJSON, frozen=True, kw_only=True):
+    """What a passed restore test has `checked`, or its `failure`, or why there was no test."""
+
+    checked: str = ""
+    failure: str = ""
+    obstacle: str = ""
+
+
 class JobEvent(FullJSON, frozen=True, kw_only=True):
     """What a job does now, repeated as a heartbeat; or its result or error."""
 
@@ -94,3 +111,4 @@ class JobEvent(FullJSON, frozen=True, kw_only=True):
     error: str = ""
     backed_up: BackedUp | None = None
     staged: Staged | None = None
+    tested: Tested | None = None

@@ -245,6 +245,7 @@ _JOB = {"Volume": "nosuch", "Access": {"Tunnel": "a", "Token": "a", "Key": "a"}}
 _OF_AGENT = _VOLUME_ROUTES | {
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
+    shoal_routes.JOB_TEST: Example(body={"Restore": {**_JOB, "Snapshot": "none"}}),
     docker_routes.EVENTS: _EVENTS,
     docker_routes.CONTAINER_CREATE: Example(body=CONTAINER),
     docker_routes.CONTAINER_TOP: _VICTIM,

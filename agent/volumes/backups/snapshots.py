@@ -88,10 +88,13 @@ async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
     return SnapshotContent.of({unquote(key): unquote(value) for key, _, value in pairs})
 
 
-async def restore_files(restic: Restic, snapshot: str, directory: Path) -> Path:
+async def restore_files(
+    restic: Restic, snapshot: str, directory: Path, *, only: Sequence[str] = ()
+) -> Path:
     """Restore a snapshot into an empty directory; return the volume's directory in it."""
     can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
     arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
+    arguments += tuple(f"--include={pattern}" for pattern in only)
     async with restic.output(
         *arguments, "--", snapshot, wrapper=view_of(directory, "rw")
     ) as lines:

@@ -55,6 +55,7 @@ shoal backup verify cluster.backup
 shoal backup schedule @hourly --to s3://backups/shoal --volumes
 shoal backup status
 shoal app backups
+shoal app test-restore
 shoal app restore --at "yesterday 18:00"
 shoal restore cluster.backup
 shoal cluster create root@a root@b root@c

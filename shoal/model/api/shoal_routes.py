@@ -277,6 +277,9 @@ APP_BACKUP_SEARCH = Route(
     "POST", "/shoal/v1/apps/{app}/backups/search", ADMIN, stream=True, feature="backups"
 )
 APP_BACKUP_CREATE = Route("POST", "/shoal/v1/apps/{app}/backups", DEPLOYER, feature="backups")
+APP_RESTORE_TEST = Route(
+    "POST", "/shoal/v1/apps/{app}/backups/test", DEPLOYER, feature="backups"
+)
 APP_RESTORE_PLAN = Route(
     "POST", "/shoal/v1/apps/{app}/restore/plan", DEPLOYER, stream=True, feature="backups"
 )
@@ -345,6 +348,9 @@ JOB_BACK_UP = Route(
 )
 JOB_STAGE = Route(
     "POST", "/shoal/volume-jobs/stage", ADMIN, stream=True, audit=None, feature="volume jobs"
+)
+JOB_TEST = Route(
+    "POST", "/shoal/volume-jobs/test", ADMIN, stream=True, audit=None, feature="volume jobs"
 )
 JOB_SWAP = Route(
     "POST",
