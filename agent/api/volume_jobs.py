@@ -14,7 +14,13 @@ from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.errors import ClusterError, first_of
-from shoal.model.volume_jobs import HEARTBEAT_SECONDS, BackupJob, JobEvent, RestoreJob
+from shoal.model.volume_jobs import (
+    HEARTBEAT_SECONDS,
+    BackupJob,
+    JobEvent,
+    RestoreJob,
+    RestoreTestJob,
+)
 
 _log = structlog.get_logger(__name__)
 
@@ -64,6 +70,15 @@ class VolumeJobHandlers:
         ):
             await events.stream.json(JobEvent(staged=staged))
             await asyncio.Event().wait()  # until the manager disconnects
+        return events.stream.response
+
+    @handles(shoal_routes.JOB_TEST)
+    async def test_restore(self, call: Call) -> web.StreamResponse:
+        job = await call.body(RestoreTestJob)
+        events = _Events(await call.stream("application/json"))
+        async with _reporting(events, job.restore.volume):
+            tested = await self._jobs.test_restore(job, events.report)
+            await events.stream.json(JobEvent(tested=tested))
         return events.stream.response
 
     @handles(shoal_routes.JOB_SWAP)

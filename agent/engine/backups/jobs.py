@@ -10,6 +10,7 @@ from pathlib import Path
 from agent.engine.backups.backup import VolumeBackup
 from agent.engine.backups.guards import check_room, guarded
 from agent.engine.backups.loading import DumpLoading
+from agent.engine.backups.restore_test import RestoreTest
 from agent.engine.engine import Engine
 from agent.engine.task_images import ImagePuller
 from agent.engine.volume_replacement import (
@@ -27,7 +28,14 @@ from shoal.common.backup.restic import Restic
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import InvalidArgument, NotFound
-from shoal.model.volume_jobs import BackedUp, BackupJob, RestoreJob, Staged
+from shoal.model.volume_jobs import (
+    BackedUp,
+    BackupJob,
+    RestoreJob,
+    RestoreTestJob,
+    Staged,
+    Tested,
+)
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 Report = Callable[[str], None]
@@ -50,6 +58,7 @@ class VolumeJobs:
         self._tunnels = tunnels
         self._staged: dict[str, Replace] = {}
         self._swapping = asyncio.Lock()
+        self._testing = asyncio.Lock()
 
     async def back_up(self, job: BackupJob, report: Report) -> BackedUp:
         async with self._tunnels.restic(job.access) as restic:
@@ -77,6 +86,14 @@ class VolumeJobs:
                     yield Staged(id=name, warnings=warnings)
                 finally:
                     await uninterrupted(self._discard(name))
+
+    async def test_restore(self, job: RestoreTestJob, report: Report) -> Tested:
+        """Restore a snapshot into a scratch directory, check it, and delete it."""
+        self._check(job.restore)
+        # A cancelled test may still be cleaning up.
+        async with self._testing, self._tunnels.restic(job.restore.access) as restic:
+            test = RestoreTest(self._engine, self._store, self._images(), job, report)
+            return await test.run(restic, self._restore)
 
     async def swap(self, name: str) -> None:
         """Replace a volume's files with staged ones, at most once."""

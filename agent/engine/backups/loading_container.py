@@ -76,12 +76,14 @@ def _mounts(
             yield replace(mount, source=staged, volume_options=kept)
         elif mount.read_only or mount.type not in ("volume", "bind"):
             yield mount
-        elif "/etc/" in mount.target or mount.source in host_files or _is_seeded(options):
-            yield replace(mount, read_only=True)  # most likely the configuration
+        elif is_configuration(mount, host_files):
+            yield replace(mount, read_only=True)
         else:
             yield Mount(type="volume", target=mount.target)
     yield Mount(type="tmpfs", target=INIT_SCRIPTS)
 
 
-def _is_seeded(options: VolumeOptions) -> bool:
-    return Seed.of_labels(options.labels) != Seed()
+def is_configuration(mount: Mount, host_files: Collection[str]) -> bool:
+    """Whether a writable volume or bind most likely holds the server's configuration."""
+    is_seeded = Seed.of_labels((mount.volume_options or VolumeOptions()).labels) != Seed()
+    return "/etc/" in mount.target or mount.source in host_files or is_seeded

@@ -48,6 +48,12 @@ _EXIT_SECONDS = 1
 _LOG_LINES = 20
 
 
+def host_files_of(loader: DumpLoader) -> set[str]:
+    """Return the sources of the service's binds that are not directories. Blocking."""
+    mounts = loader.task.container.mounts
+    return {m.source for m in mounts if m.type == "bind" and not os.path.isdir(m.source)}
+
+
 class TemporaryService:
     """Runs once. `report` is called with each step.
 
@@ -86,9 +92,11 @@ class TemporaryService:
                 async with guarded(partial(self._check_running, container)):
                     await self._wait_until_healthy(container)
                     yield container
-            except (FailedPrecondition, Conflict):
+            except (FailedPrecondition, Conflict) as error:
                 await self._wait_if_exiting(container)
                 await self._check_running(container)  # then its log has the cause
+                if container.state.oom_killed:  # one of the server's processes
+                    raise FailedPrecondition(f"{error} (out of memory)") from error
                 raise
             self._report(f"stopping the temporary {self._loader.service}")
             seconds = None if self.database is None else _STOP_SECONDS
@@ -105,12 +113,7 @@ class TemporaryService:
 
     async def _start(self, volume: str, staged: Volume) -> Container:
         self._report(f"starting a temporary {self._loader.service}")
-        mounts = self._loader.task.container.mounts
-        host_files = await asyncio.to_thread(
-            lambda: {
-                m.source for m in mounts if m.type == "bind" and not os.path.isdir(m.source)
-            }
-        )
+        host_files = await asyncio.to_thread(host_files_of, self._loader)
         request = loading_request(self._loader, volume, staged.name, host_files)
         await self._images.fetch(request)
         seeds = self._seeds(request, staged)

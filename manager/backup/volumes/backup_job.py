@@ -1,28 +1,33 @@
 """Backs up one volume, then verifies and thins its repository when that is due."""
 
 import asyncio
-from datetime import timedelta
+from collections.abc import Callable, Sequence
+from datetime import datetime, timedelta
 
 import structlog
 from msgspec.structs import replace
 
 from manager.backup.volumes.catalog import run_id, saved_of_app, snapshot_tags
-from manager.backup.volumes.coverage import AppVolume
+from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.repository import Repository, RepositoryDamaged
 from manager.backup.volumes.repository_retention import expired
+from manager.backup.volumes.restore_test_state import distrust
 from manager.backup.volumes.status import (
     Schedule,
     due_at,
+    last_backup,
     record_of,
     schedule_of,
 )
 from manager.view import View
 from shoal.model.backup import MANUAL, SCHEDULED
+from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.restore_tests import BackupDoubt
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.volume_backups import (
     FinishedBackup,
@@ -47,12 +52,18 @@ class BackupJob:
     """One attempt. Its record says how far it has come, so that a new leader can repeat it."""
 
     def __init__(
-        self, tools: JobTools, schedule: Schedule, volume: AppVolume, marking: asyncio.Lock
+        self,
+        tools: JobTools,
+        schedule: Schedule,
+        volume: AppVolume,
+        marking: asyncio.Lock,
+        is_being_tested: Callable[[], bool],
     ) -> None:
         self._tools = tools
         self._schedule = schedule
         self._volume = volume
         self._marking = marking
+        self._is_being_tested = is_being_tested
         self._now = tools.clock.now
 
     @property
@@ -90,7 +101,13 @@ class BackupJob:
                 await self._end(begun, error=text, failures=failures, is_paused=is_paused)
         await self._store(started_at=None)
 
-    async def _end(self, begun: VolumeBackupRecord, **fields: object) -> None:
+    async def _end(
+        self,
+        begun: VolumeBackupRecord,
+        also: Callable[[], Sequence[Change]] = tuple,
+        /,
+        **fields: object,
+    ) -> None:
         """Store an attempt's outcome. A request that came meanwhile is still to be served."""
 
         def ended(record: VolumeBackupRecord) -> VolumeBackupRecord:
@@ -98,7 +115,22 @@ class BackupJob:
             record = replace(record, order=order, round=self._schedule.volumes.round)
             return replace(record, ended_at=self._now(), **fields)
 
-        await self._tools.update(VolumeBackupRecord, self._volume.key, ended)
+        def decide() -> list[Change]:
+            record = self._tools.memory.keyed(VolumeBackupRecord, self._volume.key)
+            return [] if record is None else [Update(ended(record)), *also()]
+
+        await self._tools.write(f"progress of {VolumeBackupRecord.table}", decide)
+
+    def _doubting(self, at: datetime, doubts: Sequence[str]) -> list[Change]:
+        """Return the change that stores a new backup's doubts, in place of the last one's."""
+        key, reason = self._volume.key, "; ".join(doubts)[:MAX_MESSAGE]
+        if (before := self._tools.memory.keyed(BackupDoubt, key)) is not None:
+            after = replace(before, backup_at=at, reason=reason)
+            return [Update(after) if doubts else Delete(before)]
+        new = BackupDoubt(
+            id=BackupDoubt.id_for(key), created_at=at, backup_at=at, reason=reason
+        )
+        return [Create(new)] if doubts else []
 
     async def _mark_storage(self) -> None:
         async with self._marking:
@@ -152,6 +184,7 @@ class BackupJob:
         unverified = {} if is_same_storage else {"verified_at": None, "damage": ""}
         await self._end(
             begun,
+            lambda: self._doubting(began_at, done.doubts),
             last=last,
             origin=origin,
             error="",
@@ -200,12 +233,23 @@ class BackupJob:
         record, now = self._record, self._now()
         if record.damage or record.unverified_since:  # an old backup may be the only intact one
             return
+        if self._is_being_tested() or self._is_distrusted():
+            return
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
         await repository.forget(with_other_files(old, snapshots, now))
         if is_urgent or now - (record.pruned_at or record.created_at) >= PRUNE_EVERY:
             await repository.prune()
             await self._store(pruned_at=now)
+
+    def _is_distrusted(self) -> bool:
+        """Whether the last backup of any copy in the repository may not restore."""
+        view = self._tools.memory
+        return any(
+            distrust(view, volume, last)
+            for volume in all_volumes(view)
+            if volume.name == self._volume.name and (last := last_backup(view, volume))
+        )
 
 
 def _continues(

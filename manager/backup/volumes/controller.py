@@ -1,4 +1,4 @@
-"""The leader's controller that starts volume backups when they are due, and restores."""
+"""The leader's controller that starts volume backups when due, restores and their tests."""
 
 import asyncio
 from collections import Counter, defaultdict
@@ -11,13 +11,16 @@ from manager.backup.volumes.backup_job import BackupJob
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.restore_job import RestoreJob
+from manager.backup.volumes.restore_tests import RestoreTests
 from manager.backup.volumes.status import Schedule, due_at, record_of, schedule_of
 from manager.controller_runner import Jobs
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
+from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.states import TaskState
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
@@ -28,10 +31,16 @@ RESTORE_SHOWN_FOR = timedelta(days=1)
 _LONGEST_SLEEP = 60.0
 """Maximum sleep, since the wall clock may change meanwhile."""
 _START_POLL_SECONDS = 2.0
+_TEST = "restore test"
+"""The key of its job, so that only one runs."""
 
 
 class VolumeBackups:
-    """Runs one job at a time for each repository. A restore goes before a backup."""
+    """Runs one job at a time for each repository. A restore goes before a backup.
+
+    A restore test only reads, so nothing waits for it: a restore cancels it, and a backup runs
+    beside it but deletes nothing.
+    """
 
     def __init__(self, tools: JobTools, jobs: Jobs) -> None:
         self._tools = tools
@@ -40,6 +49,8 @@ class VolumeBackups:
         self._backups: dict[str, AppVolume] = {}
         self._locks = defaultdict[str, asyncio.Lock](asyncio.Lock)
         self._marking = asyncio.Lock()
+        self._tests = RestoreTests(tools)
+        self._tested: AppVolume | None = None
 
     async def reconcile(self) -> float | None:
         view, now = self._view, self._tools.clock.now()
@@ -56,12 +67,35 @@ class VolumeBackups:
             for volume in covered
             if volume.name not in reserved and not is_lost(view.node(volume.node_id))
         ]
-        self._cancel_all_but({*(v.key for v in able), *(r.run for r in restores)})
+        tests = self._due_tests(covered, restores, now)
+        goes_on = self._tested is not None and any(_is_same(self._tested, v) for v in tests)
+        keys = {*(v.key for v in able), *(r.run for r in restores)}
+        self._cancel_all_but(keys | {_TEST} if goes_on else keys)
         for restore in restores:
             self._jobs.start(restore.run, partial(self._restore, restore))
         if schedule is None:
             return _LONGEST_SLEEP if view.all_keyed(AppRestore) else None
-        return min(self._start_due(schedule, able, now), default=_LONGEST_SLEEP)
+        seconds = min(self._start_due(schedule, able, now), default=_LONGEST_SLEEP)
+        self._start_test(tests)
+        return seconds
+
+    def _due_tests(
+        self, volumes: Sequence[AppVolume], restores: Sequence[AppRestore], now: datetime
+    ) -> list[AppVolume]:
+        """Return the due tests that take neither a repository nor a disk from a restore."""
+        reserved = {name for restore in restores for name in _repositories(restore)}
+        running = (restore for restore in restores if restore.state == RestoreState.RUNNING)
+        nodes = {volume.node_id for restore in running for volume in restore.volumes}
+        due = self._tests.due(volumes, now)
+        return [v for v in due if v.name not in reserved and v.node_id not in nodes]
+
+    def _start_test(self, due: Sequence[AppVolume]) -> None:
+        """Start a test in a repository that no backup may be pruning."""
+        busy = {volume.name for volume in self._backups.values()}
+        ready = (volume for volume in due if volume.name not in busy)
+        if self._tested is None and (volume := next(ready, None)) is not None:
+            self._tested = volume
+            self._jobs.start(_TEST, partial(self._tests.run, volume))
 
     def _record_changes(
         self, volumes: Sequence[AppVolume], covered: Sequence[AppVolume], now: datetime
@@ -73,6 +107,9 @@ class VolumeBackups:
         for record in view.all_keyed(VolumeBackupRecord):
             if record.id not in keys and not self._is_needed(record, now):
                 yield Delete(record)
+        for finding in (*view.all_keyed(BackupDoubt), *view.all_keyed(RestoreTestRecord)):
+            if view.keyed(VolumeBackupRecord, finding.id.partition("/")[2]) is None:
+                yield Delete(finding)
         for restore in view.all_keyed(AppRestore):
             if restore.has_ended and now - restore.updated_at > RESTORE_SHOWN_FOR:
                 yield Delete(restore)
@@ -90,6 +127,8 @@ class VolumeBackups:
                 self._jobs.cancel(key)
         running = set(self._jobs.running)
         self._backups = {key: v for key, v in self._backups.items() if key in running}
+        if _TEST not in running:
+            self._tested = None
 
     def _start_due(
         self, schedule: Schedule, volumes: Sequence[AppVolume], now: datetime
@@ -123,8 +162,11 @@ class VolumeBackups:
         return is_free and len(running) < AT_ONCE and on_node < AT_ONCE_ON_A_NODE
 
     async def _back_up(self, schedule: Schedule, volume: AppVolume) -> None:
+        def is_being_tested() -> bool:
+            return self._tested is not None and self._tested.name == volume.name
+
         async with self._locked({volume.name}):
-            await BackupJob(self._tools, schedule, volume, self._marking).run()
+            await BackupJob(self._tools, schedule, volume, self._marking, is_being_tested).run()
 
     async def _restore(self, restore: AppRestore) -> None:
         async with self._locked(_repositories(restore)):
@@ -137,6 +179,10 @@ class VolumeBackups:
             for name in sorted(repositories):
                 await stack.enter_async_context(self._locks[name])
             yield
+
+
+def _is_same(one: AppVolume, other: AppVolume) -> bool:
+    return (one.key, one.node_id) == (other.key, other.node_id)
 
 
 def _repositories(restore: AppRestore) -> set[str]:

@@ -4,8 +4,8 @@ A job lasts as long as its request: cancelling a call stops the job, and the nod
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
 from http import HTTPStatus
 
@@ -21,6 +21,7 @@ from manager.dispatcher.assignments import DecryptedSecrets
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.common.backup.restic import Snapshot
 from shoal.common.engine_http.client import Client, Response
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api import shoal_routes
@@ -28,7 +29,16 @@ from shoal.model.api.route import Route
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
-from shoal.model.volume_jobs import BackedUp, BackupJob, JobEvent, RestoreJob, Staged
+from shoal.model.volume_jobs import (
+    BackedUp,
+    BackupJob,
+    DumpLoader,
+    JobEvent,
+    RestoreJob,
+    RestoreTestJob,
+    Staged,
+    Tested,
+)
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 Progress = Callable[[str], None]
@@ -141,12 +151,55 @@ class NodeJobs:
             client = agent_client(self._agents, node)
             yield StagedRestore(client, self._name(node), result.staged)
 
+    async def test_restore(
+        self,
+        node: NodeID,
+        volume: str,
+        repository: Repository,
+        snapshot: Snapshot,
+        writers: Iterable[str],
+    ) -> Tested:
+        """Restore a snapshot into a scratch directory of the volume's node, and check it.
+
+        `writers` are the services that write to the volume, by their names in the app.
+        """
+        content, loader = SnapshotContent.of(snapshot.tags), None
+        loader_of = partial(dump_loader, self._view, self._node(node), volume)
+        servers: dict[str, DumpLoader] = {}
+        if content.format is not None:
+            try:
+                loader = loader_of(content, self._secrets())
+            except FailedPrecondition as error:  # a real restore would end here too
+                return Tested(failure=str(error))
+        for name in writers if loader is None else ():
+            with suppress(FailedPrecondition):  # a job, or it only reads
+                server = loader_of(SnapshotContent(dumped_by=name), self._secrets())
+                servers[server.service] = server
+        async with (
+            repository.grant(self._agents, node, write=False) as access,
+            AsyncExitStack() as request,
+        ):
+            restore = RestoreJob(
+                volume=volume,
+                access=access,
+                snapshot=snapshot.id,
+                format=content.format,
+                loader=loader,
+            )
+            job = RestoreTestJob(
+                restore=restore, size=snapshot.size or 0, writers=tuple(servers.values())
+            )
+            result = await self._run(request, node, shoal_routes.JOB_TEST, job, lambda _: None)
+        if result.tested is None:
+            raise Unavailable(f"node {self._name(node)} reported no result")
+        return result.tested
+
     async def _run(
         self,
         stack: AsyncExitStack,
         node: NodeID,
         route: Route,
-        job: BackupJob | RestoreJob,
+        job: BackupJob | RestoreJob | RestoreTestJob,
         progress: Progress,
     ) -> JobEvent:
         """Return a job's result; its request stays open until `stack` closes."""
@@ -156,7 +209,7 @@ class NodeJobs:
             async with asyncio.timeout(_SILENT_SECONDS) as silence:
                 sending = agent_client(self._agents, node).send(request)
                 response = await stack.enter_async_context(sending)
-                await _check_accepted(response, host)
+                await _check_accepted(response, host, route)
                 events = await stack.enter_async_context(aclosing(_events(response, host)))
                 return await _result(events, host, silence, progress)
         except TimeoutError as error:
@@ -178,8 +231,12 @@ class NodeJobs:
         return name_of(self._node(node))
 
 
-async def _check_accepted(response: Response, host: str) -> None:
+async def _check_accepted(response: Response, host: str, route: Route) -> None:
     """Raise the node's refusal. A job reports its own errors as events, never as 404."""
+    if response.status == HTTPStatus.NOT_FOUND and route is shoal_routes.JOB_TEST:
+        raise FailedPrecondition(
+            f"node {host} runs a Shoal older than 0.4, which has no restore tests: upgrade it"
+        )
     if response.status == HTTPStatus.NOT_FOUND:
         raise FailedPrecondition(
             f"node {host} runs a Shoal older than 0.3, which has no scheduled backups of"
@@ -204,7 +261,7 @@ async def _result(
         silence.reschedule(asyncio.get_running_loop().time() + _SILENT_SECONDS)
         if event.error:
             raise FailedPrecondition(event.error)
-        if event.backed_up or event.staged:
+        if event.backed_up or event.staged or event.tested:
             return event
         if event.step != step:
             progress(step := event.step)

@@ -11,6 +11,7 @@ from manager.backup.volumes.coverage import (
     uncovered_data,
     volumes_of_app,
 )
+from manager.backup.volumes.restore_test_state import distrust, restore_test_status
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
@@ -138,12 +139,15 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
         return replace(status, state=BackupState.EXCLUDED, message="a label excludes it")
     if (schedule := schedule_of(view)) is None or not schedule.covers(volume.app):
         return status
+    status = replace(status, restore_test=restore_test_status(view, volume, last))
     due = due_at(schedule, record, now)
     is_busy = due <= now or record.started_at is not None
     if is_busy and is_lost(view.node(volume.node_id)):
         message = f"its node {volume.hostname} is down"
         return replace(status, state=BackupState.FAILED, message=message, next_at=due)
     state, message = _judge(record, last, due, now)
+    if state is BackupState.OK and last and (reason := distrust(view, volume, last)):
+        state, message = BackupState.DAMAGED, reason
     return replace(status, state=state, message=message, is_busy=is_busy, next_at=due)
 
 

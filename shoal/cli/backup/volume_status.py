@@ -4,6 +4,7 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from typing import TypeVar
 
 from shoal.cli.client.api import Client, UnknownRoute
@@ -12,12 +13,13 @@ from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.volume_backups import (
     BackupState,
+    RestoreTestResult,
     VolumeBackup,
     VolumeBackupStatus,
     pause_commands,
 )
 from shoal.model.errors import FailedPrecondition, Unavailable
-from shoal.model.formats.units import format_size
+from shoal.model.formats.units import format_size, go_duration
 from shoal.model.formats.wording import ago, first_names
 
 T = TypeVar("T")
@@ -88,7 +90,10 @@ def print_status(status: VolumeBackupStatus) -> None:
 def print_volumes(status: VolumeBackupStatus, volumes: Iterable[VolumeBackup]) -> None:
     volumes = list(volumes)
     print_table(
-        ("APP", "VOLUME", "NODE", "LAST BACKUP", "METHOD", "SIZE", "VERIFIED", "STATE"),
+        (
+            *("APP", "VOLUME", "NODE", "LAST BACKUP", "METHOD", "SIZE"),
+            *("VERIFIED", "RESTORE TEST", "STATE"),
+        ),
         (
             (
                 *(volume.app, volume.volume, volume.node),
@@ -96,6 +101,7 @@ def print_volumes(status: VolumeBackupStatus, volumes: Iterable[VolumeBackup]) -
                 volume.method or "-",
                 format_size(volume.size) if volume.last_at else "-",
                 ago(volume.verified_at, status.now) if volume.verified_at else "never",
+                _last_test(volume, status.now),
                 volume.state + (", running" if volume.is_busy else ""),
             )
             for volume in volumes
@@ -104,6 +110,30 @@ def print_volumes(status: VolumeBackupStatus, volumes: Iterable[VolumeBackup]) -
     for volume in volumes:
         if volume.state is BackupState.OK and volume.message:
             print(printable(f"Warning: {volume.volume}: {volume.message}"))
+        if (
+            (test := volume.restore_test)
+            and test.at
+            and test.result == RestoreTestResult.UNTESTED
+        ):
+            print(printable(f"Not tested: {volume.volume}: {test.message}"))
+
+
+def duration_text(seconds: float) -> str:
+    return go_duration(max(round(seconds), 1))
+
+
+def _last_test(volume: VolumeBackup, now: datetime) -> str:
+    if (test := volume.restore_test) is None:
+        return "-"
+    if test.result == RestoreTestResult.OFF:
+        return "off"
+    passed = ""
+    if test.passed_at is not None:
+        passed = f"passed {ago(test.passed_at, now)} in {duration_text(test.seconds)}"
+    if test.result == RestoreTestResult.PASSED:
+        return passed
+    word = "failed" if test.result == RestoreTestResult.FAILED else "not tested"
+    return f"{word} ({passed})" if passed else word
 
 
 def print_uncovered(status: VolumeBackupStatus) -> None:

@@ -7,6 +7,7 @@
     GET    /shoal/v1/apps/APP/backups          a list of AppBackup, the newest first
     POST   /shoal/v1/apps/APP/backups/search   BackupSource -> the same, from another storage
     POST   /shoal/v1/apps/APP/backups          BackupRequest -> VolumeBackupStatus
+    POST   /shoal/v1/apps/APP/backups/test     RestoreTestRequest -> VolumeBackupStatus
     POST   /shoal/v1/apps/APP/restore/plan     RestoreRequest -> RestorePlan; changes nothing
     POST   /shoal/v1/apps/APP/restore          RestoreRequest -> RestoreStatus
     GET    /shoal/v1/apps/APP/restore          RestoreStatus of the last restore, or null
@@ -44,11 +45,44 @@ class BackupState(StrEnum):
     FAILED = "failed"
     OVERDUE = "overdue"
     DAMAGED = "damaged"
-    """The last verification of its backups has failed."""
+    """A verification or a restore test has failed, or the last backup may be inconsistent."""
     PAUSED = "paused"
     """The volume is new, and its backups would displace those of an earlier volume."""
     UNSCHEDULED = "unscheduled"
     EXCLUDED = "excluded"
+
+
+class RestoreTestResult(StrEnum):
+    """How the last restore test of a volume ended."""
+
+    PASSED = "passed"
+    FAILED = "failed"
+    UNTESTED = "untested"
+    OFF = "off"
+
+
+class RestoreTest(FullJSON, frozen=True, kw_only=True):
+    """A volume's restore tests.
+
+    Attributes:
+        message: what the last test checked, its error, or why there was none.
+        is_requested: a test that a user asked for has not ended.
+        at: when the last attempt ended.
+        passed_at: when a test last passed; that one took `seconds`.
+    """
+
+    result: RestoreTestResult = RestoreTestResult.UNTESTED
+    message: str = ""
+    is_requested: bool = False
+    at: datetime | None = None
+    passed_at: datetime | None = None
+    seconds: float = 0.0
+
+
+class RestoreTestRequest(FullJSON, frozen=True, kw_only=True):
+    """Test the newest backups of an app's volumes now: of all, if none is named."""
+
+    volumes: tuple[str, ...] = ()
 
 
 class VolumeBackup(FullJSON, frozen=True, kw_only=True):
@@ -61,6 +95,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
         is_busy: a backup is due or running.
         method: how the last backup was taken: `files` or `dump`.
         size: the bytes that the last backup holds; `added` of them were new to the storage.
+        restore_test: None if no schedule covers the volume, or from a manager before 0.4.
     """
 
     app: str
@@ -76,6 +111,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
     method: str = ""
     size: int = 0
     added: int = 0
+    restore_test: RestoreTest | None = None
 
 
 class UncoveredData(FullJSON, frozen=True, kw_only=True):

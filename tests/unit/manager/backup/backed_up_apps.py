@@ -37,6 +37,7 @@ from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.objects import NodeSession
 from shoal.model.states import NodeState
 from shoal.model.volume_backups import AppRestore, VolumeOrigin
+from shoal.model.volume_jobs import Tested
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 from tests.controllers import run_controller
@@ -129,6 +130,11 @@ class Disks:
         self.running: list[str] = []
         self.seconds = JOB_SECONDS
         self._count = 0
+        self.doubts: tuple[str, ...] = ()
+        self.tested = Tested(checked="1 file")
+        self.tests: list[str] = []
+        self.testing: list[str] = []
+        self.test_seconds = JOB_SECONDS
 
     async def put(self, node, volume, content) -> None:
         self.contents[node, volume] = content
@@ -177,7 +183,21 @@ class Disks:
         identity = f"{time.timestamp():.0f}-{self._count}"
         snapshot = Snapshot(id=identity, time=time, tags={**tags, **content.tags()})
         repository.saved[identity] = snapshot, data
-        return SimpleNamespace(content=content, size=len(data), added=1, warnings=())
+        return SimpleNamespace(
+            content=content, size=len(data), added=1, warnings=self.doubts, doubts=self.doubts
+        )
+
+    async def test_restore(self, node, volume, repository, snapshot, writers):
+        del node, writers
+        self.testing.append(volume)
+        try:
+            await asyncio.sleep(self.test_seconds)
+        finally:
+            self.testing.remove(volume)
+        self.tests.append(repository.saved[snapshot.id][1])
+        if isinstance(self.tested, Exception):
+            raise self.tested
+        return self.tested
 
     @asynccontextmanager
     async def stage_restore(self, node, volume, repository, snapshot, _tags, *, labels):

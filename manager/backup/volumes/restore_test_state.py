@@ -1,0 +1,106 @@
+"""Computes when a volume's restore test is due, and what the tests have found. Pure."""
+
+from datetime import datetime, timedelta
+
+from manager.backup.volumes.coverage import AppVolume
+from manager.view import View
+from shoal.model.api.volume_backups import RestoreTest, RestoreTestResult, app_command
+from shoal.model.formats.wording import utc_text
+from shoal.model.objects import Service
+from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
+from shoal.model.shoal_labels import RESTORE_TEST, is_on
+from shoal.model.volume_backups import FinishedBackup
+
+DELAY = timedelta(minutes=5)
+"""After a first backup or a new image, so that a test does not compete with a deploy."""
+RETRY = timedelta(hours=6)
+EVERY = timedelta(days=7)
+
+
+def writers_of(view: View, volume: AppVolume) -> list[Service]:
+    """Return the services that write to a volume; all that mount it, if none does."""
+
+    def writes(service: Service) -> bool:
+        container = service.spec.task_template.container_spec
+        mounts = container.mounts if container is not None else ()
+        own = [mount for mount in mounts if mount.source == volume.volume]
+        return not own or not all(mount.read_only for mount in own)
+
+    services = [service for service in map(view.service_named, volume.services) if service]
+    return list(filter(writes, services)) or services
+
+
+def images_of(view: View, volume: AppVolume) -> tuple[str, ...]:
+    containers = (s.spec.task_template.container_spec for s in writers_of(view, volume))
+    return tuple(sorted({container.image for container in containers if container}))
+
+
+def is_turned_off(view: View, volume: AppVolume) -> bool:
+    labels = (service.spec.labels for service in writers_of(view, volume))
+    return not all(is_on(own, RESTORE_TEST, default=True) for own in labels)
+
+
+def results_of(view: View, volume: AppVolume, last: FinishedBackup) -> RestoreTestRecord | None:
+    """Return the volume's record, if it is about the storage that has the last backup."""
+    record = view.keyed(RestoreTestRecord, volume.key)
+    return record if record is not None and record.storage == last.storage else None
+
+
+def is_test_requested(view: View, volume: AppVolume) -> bool:
+    record = view.keyed(RestoreTestRecord, volume.key)
+    return record is not None and record.requested_at is not None
+
+
+def next_test_at(
+    view: View, volume: AppVolume, last: FinishedBackup, noticed_at: datetime, now: datetime
+) -> datetime:
+    """Return when the next automatic test is due.
+
+    `noticed_at` is when the leader first saw the volume with a backup and its present images.
+    """
+    record = results_of(view, volume, last)
+    if record is None or record.ended_at is None or record.images != images_of(view, volume):
+        return noticed_at + DELAY
+    if record.ended_at > now + DELAY:  # the clock was set back
+        return now
+    may_differ = record.obstacle or (record.failure and record.backup_at != last.at)
+    return record.ended_at + (RETRY if may_differ else EVERY)
+
+
+def distrust(view: View, volume: AppVolume, last: FinishedBackup) -> str:
+    """Return why the volume's last backup may not restore its data; empty without a sign."""
+    reasons = []
+    doubt = view.keyed(BackupDoubt, volume.key)
+    if doubt is not None and doubt.backup_at == last.at:
+        reasons.append(doubt.reason)
+    record = results_of(view, volume, last)
+    if record is not None and record.failure and not is_turned_off(view, volume):
+        reasons.append(
+            f"the backup of {utc_text(record.backup_at or last.at)} failed its restore test:"
+            f" {record.failure}. Remove the cause, back up, and run"
+            f" `{app_command('test-restore', volume.app)}`"
+        )
+    return "; ".join(reasons)
+
+
+def restore_test_status(
+    view: View, volume: AppVolume, last: FinishedBackup | None
+) -> RestoreTest:
+    """Return the status of a volume that the schedule covers."""
+    if is_turned_off(view, volume):
+        message = f"the label {RESTORE_TEST}=false turns its restore tests off"
+        return RestoreTest(result=RestoreTestResult.OFF, message=message)
+    if last is None:
+        return RestoreTest(message="it has no backup yet")
+    is_requested = is_test_requested(view, volume)
+    if (record := results_of(view, volume, last)) is None:
+        return RestoreTest(message="its first test is still to come", is_requested=is_requested)
+    result = RestoreTestResult.FAILED if record.failure else RestoreTestResult.PASSED
+    return RestoreTest(
+        result=RestoreTestResult.UNTESTED if record.obstacle else result,
+        message=record.obstacle or record.failure or record.checked,
+        is_requested=is_requested,
+        at=record.ended_at,
+        passed_at=record.passed_at,
+        seconds=record.seconds,
+    )

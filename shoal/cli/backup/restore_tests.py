@@ -1,0 +1,86 @@
+"""`shoal app test-restore`."""
+
+import argparse
+import asyncio
+import sys
+
+from shoal.cli.backup.app_backups import add_parser, add_volume_argument, named_app
+from shoal.cli.backup.volume_status import POLL_SECONDS, duration_text, patiently
+from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.command import run_with_client
+from shoal.cli.subcommands import Subcommands
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.api.shoal_routes import APP_BACKUP_STATUS, APP_RESTORE_TEST
+from shoal.model.api.volume_backups import (
+    BackupState,
+    RestoreTest,
+    RestoreTestRequest,
+    RestoreTestResult,
+    VolumeBackup,
+    VolumeBackupStatus,
+    is_same_volume,
+)
+from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.wording import counted, first_names
+
+_QUIET_SECONDS = 20.0
+
+
+def add_commands(commands: Subcommands) -> None:
+    meaning = "restore an app's newest backups into scratch volumes, and check them"
+    parser = add_parser(commands, "test-restore", meaning)
+    add_volume_argument(parser)
+    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _test))
+
+
+async def _test(client: Client, arguments: argparse.Namespace) -> int:
+    app = await named_app(client, arguments)
+    request = RestoreTestRequest(volumes=tuple(arguments.volumes))
+    try:
+        await client.send("POST", APP_RESTORE_TEST.path(app=app), body=request)
+    except UnknownRoute as error:
+        raise FailedPrecondition(
+            f"restore tests need Shoal 0.4: upgrade {client.url}"
+        ) from error
+    volumes = await _wait(client, app, request)
+    for volume in volumes:
+        print(printable(f"{volume.volume} on {volume.node}: {_result(volume)}"))
+    sys.stdout.flush()
+    if not volumes:
+        raise FailedPrecondition(f"app {app} no longer has a volume to test")
+    if bad := sum(_of(volume).result != RestoreTestResult.PASSED for volume in volumes):
+        raise FailedPrecondition(
+            f"{bad} of {counted(len(volumes), 'volume')} did not pass a restore test"
+        )
+    return 0
+
+
+async def _wait(client: Client, app: str, request: RestoreTestRequest) -> list[VolumeBackup]:
+    def matters(volume: VolumeBackup) -> bool:
+        named = (is_same_volume(text, app, volume.volume) for text in request.volumes)
+        return volume.state is not BackupState.EXCLUDED and (not request.volumes or any(named))
+
+    path, tell_at = APP_BACKUP_STATUS.path(app=app), monotonic() + _QUIET_SECONDS
+    while True:
+        status = await patiently(lambda: client.get(path, VolumeBackupStatus))
+        volumes = list(filter(matters, status.volumes))
+        if not (busy := sorted({v.volume for v in volumes if _of(v).is_requested})):
+            return volumes
+        if monotonic() > tell_at:
+            names = first_names(busy, 5)
+            print(f"Testing {names}; this goes on if you press Ctrl-C", file=sys.stderr)
+            tell_at = float("inf")
+        await asyncio.sleep(POLL_SECONDS)
+
+
+def _of(volume: VolumeBackup) -> RestoreTest:
+    return volume.restore_test or RestoreTest(message=volume.message)
+
+
+def _result(volume: VolumeBackup) -> str:
+    test = _of(volume)
+    if test.result == RestoreTestResult.PASSED:
+        return f"passed in {duration_text(test.seconds)}: {test.message}"
+    word = "failed" if test.result == RestoreTestResult.FAILED else "not tested"
+    return f"{word}: {test.message}"
