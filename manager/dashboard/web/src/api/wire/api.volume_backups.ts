@@ -109,6 +109,16 @@ export interface VolumeBackup {
   Method: string;
   Size: number;
   Added: number;
+  RestoreTest: RestoreTest | null;
+}
+
+export interface RestoreTest {
+  Result: "passed" | "failed" | "untested" | "off";
+  Message: string;
+  IsRequested: boolean;
+  At: string | null;
+  PassedAt: string | null;
+  Seconds: number;
 }
 
 export interface UncoveredData {

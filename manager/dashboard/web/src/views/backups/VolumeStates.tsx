@@ -20,7 +20,8 @@ const STATES: Record<VolumeBackup["State"], [Tone, string]> = {
 
 export function useVolumeBackups(route: string | null): Fetched<VolumeBackupStatus> {
   const { revisions, problems } = useLive();
-  const isBusy = ({ Volumes }: VolumeBackupStatus) => Volumes.some(({ IsBusy }) => IsBusy);
+  const isBusy = ({ Volumes }: VolumeBackupStatus) =>
+    Volumes.some(({ IsBusy, RestoreTest }) => IsBusy || RestoreTest?.IsRequested);
   return usePolled(route, `${revisions?.Objects} ${problems.length}`, BUSY_MS, isBusy);
 }
 
@@ -28,6 +29,25 @@ export function BackupState({ State, IsBusy }: VolumeBackup) {
   const [tone, text] =
     IsBusy && ["ok", "waiting"].includes(State) ? (["busy", "backing up"] as const) : STATES[State];
   return <Badge tone={tone}>{text}</Badge>;
+}
+
+function LastTest({ RestoreTest: test }: VolumeBackup) {
+  if (!test) return null;
+  if (test.IsRequested) return <Badge tone="busy">testing</Badge>;
+  if (test.Result === "off") return <span class="muted">off</span>;
+  const seconds = Math.max(Math.round(test.Seconds), 1);
+  return (
+    <span title={sentence(test.Message)}>
+      {test.Result === "failed" && <Badge tone="bad">failed</Badge>}
+      {test.Result === "untested" && <span class="muted">not tested</span>}
+      {test.PassedAt && (
+        <>
+          {test.Result === "passed" ? "passed " : " last passed "}
+          <Ago time={test.PassedAt} /> in {seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}
+        </>
+      )}
+    </span>
+  );
 }
 
 const APP: Column<VolumeBackup> = {
@@ -50,6 +70,12 @@ const COLUMNS: Column<VolumeBackup>[] = [
     minor: true,
     cell: ({ LastAt, VerifiedAt }) =>
       VerifiedAt ? <Ago time={VerifiedAt} /> : LastAt && <span class="muted">not yet</span>,
+  },
+  {
+    title: "Restore test",
+    minor: true,
+    sort: ({ RestoreTest }) => RestoreTest?.PassedAt ?? "",
+    cell: (volume) => <LastTest {...volume} />,
   },
   { title: "Method", minor: true, cell: ({ Method }) => Method },
   {
@@ -77,6 +103,15 @@ export function VolumeStates({ status, withApps }: { status: VolumeBackupStatus;
           <strong>{Volume}:</strong> {sentence(Message)}
         </Notice>
       ))}
+      {status.Volumes.map(
+        ({ Volume, RestoreTest: test }) =>
+          test?.At &&
+          test.Result === "untested" && (
+            <Notice>
+              The backup of {Volume} was not tested. {sentence(test.Message)}
+            </Notice>
+          ),
+      )}
       {status.Uncovered.map(({ Service, Mount, Reason }) => (
         <Notice>
           Backups do not cover {Mount} of {Service}. {sentence(Reason)}
