@@ -10,11 +10,17 @@ from datetime import UTC, datetime, timedelta
 from heapq import nlargest
 from itertools import pairwise
 
+from manager.backup.volumes.catalog import BEFORE_RESTORE
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention
+from shoal.model.backup import MANUAL
 
 HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")
 """Snapshots that agree in these tags form one history, which is thinned by itself."""
+REQUESTED = {"requested": "true"}
+"""The tag of a backup that a command asked for, such as `shoal backup now`."""
+_DELIBERATE = {"trigger": MANUAL, "reason": BEFORE_RESTORE, **REQUESTED}
+_DELIBERATE_KEPT_FOR = timedelta(days=7)
 _KEPT_BEFORE_SHRINKING = 3
 _CLOCK_SKEW = timedelta(hours=1)
 
@@ -41,12 +47,18 @@ def expired(
             else {*_retained(history, retention), *_before_shrinking(history, retention)}
         )
         found += (snapshot for snapshot in history[1:] if snapshot.id not in kept)
-    return found
+    return [snapshot for snapshot in found if not _is_still_wanted(snapshot, now)]
+
+
+def _is_still_wanted(snapshot: Snapshot, now: datetime) -> bool:
+    """Whether it was recently made by hand or before a restore, so somebody counts on it."""
+    is_deliberate = any(snapshot.tags.get(tag) == value for tag, value in _DELIBERATE.items())
+    return is_deliberate and now - snapshot.time <= _DELIBERATE_KEPT_FOR
 
 
 def _retained(history: Sequence[Snapshot], retention: Retention) -> Iterator[str]:
     """Yield the IDs of the snapshots to keep, given the newest first."""
-    if retention.hourly:  # such as a backup by hand before a migration, and the one after it
+    if retention.hourly:
         recent = history[0].time - timedelta(hours=1)
         yield from (snapshot.id for snapshot in history if snapshot.time > recent)
     periods: tuple[tuple[int, Callable[[datetime], object]], ...] = (

@@ -86,3 +86,15 @@ def test_snapshots_from_the_future_or_without_tags_stay_and_displace_nothing() -
 def test_invalid_retention_is_refused(retention: Retention, message: str) -> None:
     with pytest.raises(InvalidArgument, match=message):
         check_retention(retention)
+
+
+@pytest.mark.parametrize(
+    "tags", [{"trigger": "manual"}, {"requested": "true"}, {"reason": "before restore"}]
+)
+def test_backups_by_hand_and_before_a_restore_are_kept_for_seven_days(tags: dict) -> None:
+    made = [
+        Snapshot(id=str(n), time=START + n * HOUR, tags={"app": "a", **tags}) for n in (0, 1)
+    ]
+    of_new_volume = snapshot(START + 6 * DAY, "second")
+    assert expired([*made, of_new_volume], TWO_DAYS, START + 7 * DAY) == []
+    assert expired(made, TWO_DAYS, START + 7 * DAY + HOUR) == made[:1]
