@@ -12,11 +12,12 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.repository import Repository, RepositoryDamaged
-from manager.backup.volumes.repository_retention import expired
+from manager.backup.volumes.repository_retention import REQUESTED, expired
 from manager.backup.volumes.restore_test_state import distrust
 from manager.backup.volumes.status import (
     Schedule,
     due_at,
+    is_requested,
     last_backup,
     record_of,
     schedule_of,
@@ -172,6 +173,7 @@ class BackupJob:
         reason = MANUAL if begun.order is not None else SCHEDULED
         run = run_id(due_at(self._schedule, begun, began_at), reason)
         tags = snapshot_tags(volume, tools.cluster_id, run, reason)
+        tags |= REQUESTED if is_requested(self._schedule, begun) else {}
         done = await tools.node_jobs.back_up(volume.node_id, volume.volume, repository, tags)
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
         last = FinishedBackup(

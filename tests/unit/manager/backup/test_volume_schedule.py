@@ -124,10 +124,11 @@ async def test_backups_are_thinned_and_verified_but_kept_while_damaged(apps) -> 
     await apps.schedule(cron="0 */12 * * *", retention=retention)
     repository = apps.storage.repositories["shop_data"]
     await asyncio.sleep(25 * HOUR)
-    assert (len(repository.saved), repository.turns, repository.prunes) == (1, [0, 1], 1)
+    # The first backup stays too, because a command asked for it.
+    assert (len(repository.saved), repository.turns, repository.prunes) == (2, [0, 1], 1)
     repository.is_damaged = True
     await asyncio.sleep(24 * HOUR)
-    assert len(repository.saved) == 2
+    assert len(repository.saved) == 3
     assert "a pack is missing" in apps.problems()["backup/app/shop"].reason
     repository.is_damaged = False
     await apps.back_up()
