@@ -16,6 +16,7 @@ from manager.orchestration.scheduler.volume_claims import (
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
 from manager.view import View, adopted_volumes
 from shoal.model.api.volume_backups import UncoveredData, is_same_volume
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import object_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.container import Mount
@@ -38,6 +39,7 @@ from shoal.model.volumes.locations import VolumeClaim
 FIRST_COPY = "1"
 _OF_NODE = "@"
 _MAX_NAME = 200
+_SOCKETS = (".sock", ".socket")
 _Place = tuple[int, Mount, str, NodeID, str]
 """A slot, its mount, the name of the volume, and the ID and name of its node."""
 
@@ -135,7 +137,7 @@ def _uses(view: View, service: Service) -> Iterator[_Use]:
         *(_named_places(view, service) if volume_mounts(spec) else ()),
     ):
         name = volume if mount.source else anonymous_name(spec.name, mount.target)
-        place, skip = mount_name(spec, mount.target), _is_excluded(spec, mount, name)
+        place, skip = mount_name(spec, mount.target), _may_skip(view, spec, mount, name)
         use = _Use(slot, spec.name, place, name, volume, node_id, hostname, skip)
         node = node_of_copy(view, node_id, hostname)  # the host may have rejoined
         if node and (node.id == node_id or volume in report_of(view, node.id).local):
@@ -193,10 +195,26 @@ def is_anonymous_excluded(spec: ServiceSpec, path: str) -> bool:
     )
 
 
-def _is_excluded(spec: ServiceSpec, mount: Mount, name: str) -> bool:
+def _may_skip(view: View, spec: ServiceSpec, mount: Mount, name: str) -> bool:
+    """Whether a service excludes a volume, and has the say.
+
+    A reader has it only if it names the volume, and no service of the app writes to it.
+    """
+    if not mount.source or _writes(spec, mount.source):
+        return _is_excluded(spec, mount, name)
+    return _is_excluded(spec, mount, name, by_name=True) and not any(
+        _writes(other.spec, mount.source) for other in view.services_of_app(app_of(spec.labels))
+    )
+
+
+def _writes(spec: ServiceSpec, source: str) -> bool:
+    return any(mount.source == source and not mount.read_only for mount in volume_mounts(spec))
+
+
+def _is_excluded(spec: ServiceSpec, mount: Mount, name: str, *, by_name: bool = False) -> bool:
     app, path = app_of(spec.labels), posixpath.normpath(mount.target)
     return any(
-        word.lower() == "true"
+        (word.lower() == "true" and not by_name)
         or posixpath.normpath(word) == path
         or is_same_volume(word, app, name)
         for word in backup_exclusions(spec.labels)
@@ -207,6 +225,18 @@ def _is_elsewhere(view: View, volume: str, node: NodeID) -> bool:
     details = details_of(view, node)
     is_host_mount = details is not None and volume in details.host_mounts
     return is_host_mount or volume in report_of(view, node).other
+
+
+def written_host_paths(view: View) -> Iterator[tuple[str, str]]:
+    """Yield the host paths in which apps keep data, each with a service that writes to it."""
+    for service in view.services():
+        spec = service.spec
+        if not app_of(spec.labels) or is_temporary(spec.labels):
+            continue
+        for path, storage in data_mounts(spec).items():
+            is_data = storage.type == "bind" and not storage.source.endswith(_SOCKETS)
+            if is_data and not _is_excluded(spec, Mount(target=path), storage.source):
+                yield storage.source, spec.name
 
 
 def uncovered_data(view: View, services: Sequence[Service]) -> Iterator[UncoveredData]:

@@ -6,7 +6,12 @@ from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote
 
-from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
+from manager.backup.volumes.coverage import (
+    AppVolume,
+    all_volumes,
+    volumes_of_app,
+    written_host_paths,
+)
 from manager.backup.volumes.status import (
     last_backup,
     schedule_of,
@@ -48,7 +53,7 @@ class Recovery(NamedTuple):
 
 
 def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield a problem for all unscheduled volumes, and one for each app with bad backups."""
+    """Yield the problems of data without backups, of bad backups, and of old passphrases."""
     by_state = defaultdict[BackupState, list[VolumeBackup]](list)
     by_app = defaultdict[str, list[VolumeBackup]](list)
     for volume in all_volumes(view):
@@ -61,6 +66,8 @@ def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
     if waiting := by_state[BackupState.WAITING]:
         yield _waiting(waiting)
     yield from (_failing(app, volumes) for app, volumes in by_app.items())
+    if written := list(written_host_paths(view)):
+        yield _host_paths(written)
 
 
 def _names(volumes: Iterable[VolumeBackup | AppVolume]) -> list[str]:
@@ -100,6 +107,25 @@ def _unscheduled(view: View, volumes: Sequence[VolumeBackup]) -> Problem:
 def _waiting(volumes: Sequence[VolumeBackup]) -> Problem:
     apps = sorted({volume.app for volume in volumes})[:_REASONS_SHOWN]
     return _missing("backup/first", volumes, "no backup yet", *map(_back_up_now, apps))
+
+
+def _host_paths(written: Sequence[tuple[str, str]]) -> Problem:
+    paths, writers = (sorted(set(names)) for names in zip(*written, strict=True))
+    subject = f"paths {listed(paths)} have" if len(paths) > 1 else f"path {paths[0]} has"
+    return Problem(
+        id="backup/host-paths",
+        kind=ProblemKind.BACKUP_MISSING,
+        severity=Severity.WARNING,
+        title=f"Host {subject} no backup",
+        reason=sentences(
+            f"Shoal backs up only volumes, so a failed disk or a mistake can destroy what"
+            f" {listed(writers)} wrote there",
+            "Copy the data into a volume, and mount that instead",
+            "If you back a path up on its host, or it is only a cache, give its service the"
+            f" label {BACKUP_EXCLUDE}={paths[0]}",
+        ),
+        actions=(Action(label="See what is not covered", command="shoal backup status"),),
+    )
 
 
 def _back_up_now(app: str) -> Action:
