@@ -39,6 +39,7 @@ from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
+from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -174,6 +175,7 @@ KINDS = (
     Kind(EndedSession, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
     Kind(DeployerImages, Owner.CLUSTER, Lifetime.CUSTOM),  # <repository, percent-encoded>
     Kind(BackupSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(OldPassphrases, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeHold, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>

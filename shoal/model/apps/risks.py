@@ -25,6 +25,7 @@ class RiskKind(StrEnum):
     """The kinds of risky changes. Clients must accept unknown kinds."""
 
     OTHER_PROJECT = "other-project"
+    APP_RENAMED = "app-renamed"
     IMAGE_CHANGED = "image-changed"
     EDIT_UNDONE = "edit-undone"
     VOLUME_SHARED = "volume-shared"
