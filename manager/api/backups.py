@@ -1,23 +1,30 @@
 """Backups of the cluster: HTTP handlers over `manager.backup`."""
 
+import asyncio
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from aiohttp import web
+from msgspec import Struct
 
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import schedule
 from manager.backup.backups import Backups
+from manager.backup.passphrase_notes import what_opens_what
 from manager.backup.status import backup_status, begun_backup, replacing
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_backups import BackupSource
+from shoal.model.api.schedule_changes import ChangedSchedule, ScheduleChange
 from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
 from shoal.model.volume_backups import VolumeSchedule
+
+if TYPE_CHECKING:
+    from manager.backup.schedule_changes import ScheduleChanges
 
 
 class BackupHandlers:
@@ -27,6 +34,7 @@ class BackupHandlers:
         self._backend = backend
         self._memory = backend.operations.memory
         self._now = backend.clock.now
+        self._changing = asyncio.Lock()
 
     @property
     def _backups(self) -> Backups:
@@ -64,30 +72,64 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_SCHEDULE)
     async def set_schedule(self, call: Call) -> web.StreamResponse:
-        await import_in_thread("shoal.common.backup.s3")  # checks the destination
-        request, sealer = await call.body(ScheduleRequest), self._backend.operations.sealer
+        request, changes = await call.body(ScheduleRequest), await self._changes(call)
+        schedule.check_request(request, self._now())
+        needs_storage = self._memory.all_keyed(VolumeSchedule) or changes.risk_of(request)
+        if needs_storage and (relayed := await self._relay(call, request)) is not None:
+            return relayed
+        async with self._changing:
+            await changes.set(request)
+        return await self.status(call)
 
-        def decide() -> Group:
-            return schedule.set_schedule(self._memory, request, sealer, self._now())
+    @handles(shoal_routes.BACKUP_SCHEDULE_CHANGE)
+    async def change_schedule(self, call: Call) -> web.StreamResponse:
+        change, changes = await call.body(ScheduleChange), await self._changes(call)
+        changes.request_for(change)  # refuses a bad request
+        if (relayed := await self._relay(call, change)) is not None:
+            return relayed
+        async with self._changing:
+            request = changes.request_for(change)
+            risk, notes = changes.risk_of(request), list[str]()
+            if change.dry_run:
+                return self._changed(call, risk)
+            if change.destination is None and change.credentials == Credentials():
+                await self._write(
+                    lambda: schedule.retime(self._memory, request.spec, self._now())
+                )
+            else:
+                await changes.set(request)
+            if change.confirmed and change.credentials.passphrase:
+                notes = await changes.confirm(change.credentials.passphrase)
+            return self._changed(call, risk, *notes)
+
+    @handles(shoal_routes.BACKUP_REVOKE_PASSPHRASES)
+    async def revoke_passphrases(self, call: Call) -> web.StreamResponse:
+        credentials, changes = await call.body(Credentials), await self._changes(call)
+        schedule.check_passphrase(credentials)
+        if (relayed := await self._relay(call, credentials)) is not None:
+            return relayed
+        async with self._changing:
+            return self._changed(call, "", *await changes.revoke_all(credentials.passphrase))
+
+    async def _changes(self, call: Call) -> "ScheduleChanges":
+        await import_in_thread("shoal.common.backup.s3")  # checks the destination
+        await import_in_thread("manager.backup.schedule_changes")
+        from manager.backup.schedule_changes import ScheduleChanges
 
         await self._backend.read(call)
-        if not self._memory.all_keyed(VolumeSchedule):
-            await self._write(decide)
-            return await self.status(call)
-        decide()  # refuses a bad request before the repositories are touched
-        if (relayed := await relay_to_leader(self._backend, call, request)) is not None:
-            return relayed
-        await import_in_thread("manager.backup.volumes.storages")
-        from manager.backup.volumes.storages import Storages
-
-        source = BackupSource(
-            destination=request.spec.destination, credentials=request.credentials
+        return ScheduleChanges(
+            self._backend.operations,
+            self._backend.clock,
+            lambda source, mark: self._backups.open_volumes(source, mark),
         )
-        async with Storages(self._memory, sealer, self._backups.open_volumes).changing_to(
-            source
-        ):
-            await self._write(decide)
-        return await self.status(call)
+
+    async def _relay(self, call: Call, body: Struct) -> web.Response | None:
+        return await relay_to_leader(self._backend, call, body)
+
+    def _changed(self, call: Call, risk: str, *notes: str) -> web.StreamResponse:
+        status = backup_status(self._memory, self._now())
+        notes += tuple(what_opens_what(self._memory))
+        return call.json(ChangedSchedule(status=status, risk=risk, notes=notes))
 
     @handles(shoal_routes.BACKUP_UNSCHEDULE)
     async def remove_schedule(self, call: Call) -> web.StreamResponse:

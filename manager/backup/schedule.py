@@ -7,26 +7,33 @@ from msgspec.structs import replace
 
 from manager.backup.status import replacing
 from manager.backup.volumes.selection import deselecting, requesting_all
-from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
+from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
+from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import (
     SCHEDULED,
     BackupSchedule,
     Credentials,
     Destination,
     ScheduleRequest,
+    ScheduleSpec,
 )
+from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument, NotFound
 
 MAX_KEPT = 10_000
+NO_SCHEDULE = (
+    "there is no backup schedule: set one with `shoal backup schedule WHEN --to PLACE`"
+)
 _MAX_REQUEST_BYTES = 512 << 10
 
 
 def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: datetime) -> Group:
     """Store a schedule. The first backup is due now, to reveal a bad destination."""
-    _check(request, now)
+    check_request(request, now)
     identity = BackupSchedule.id_for(SCHEDULED)
     sealed = sealer.seal(msgspec.json.encode(request.credentials), identity)
     schedule = BackupSchedule(
@@ -41,16 +48,57 @@ def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: date
     return Group((change, *requesting_all(view, now)), "schedule set")
 
 
-def remove_schedule(view: View) -> Group:
-    return Group(
-        (*map(Delete, view.all_keyed(BackupSchedule)), *deselecting(view)), "schedule removed"
+def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> ScheduleRequest:
+    """Complete a change with the stored schedule, whose place and keys are `stored`."""
+    before = view.keyed(BackupSchedule, SCHEDULED)
+    if before is None or stored is None:
+        if change.cron is None or change.destination is None:
+            raise NotFound(NO_SCHEDULE)
+        spec = ScheduleSpec(cron=change.cron, destination=change.destination, keep=DEFAULT_KEEP)
+        credentials = change.credentials
+    else:
+        access = _access(stored, change)
+        cron = before.spec.cron if change.cron is None else change.cron
+        spec = replace(before.spec, cron=cron, destination=access.destination)
+        credentials = access.credentials
+    if change.keep is not None:
+        spec = replace(spec, keep=change.keep)
+    return ScheduleRequest(spec=spec, credentials=credentials)
+
+
+def _access(stored: BackupSource, change: ScheduleChange) -> BackupSource:
+    """Return the place and its keys. The stored S3 keys never go to another place."""
+    old, new, given = stored.destination, change.destination, change.credentials
+    new = new or old
+    is_same_place = new.location.rstrip("/") == old.location.rstrip("/") and (
+        new.endpoint.rstrip("/") in ("", old.endpoint.rstrip("/"))
     )
+    passphrase = given.passphrase or stored.credentials.passphrase
+    if is_same_place and not (given.access_key or given.secret_key):
+        new = replace(old, region=new.region or old.region, ca=new.ca or old.ca)
+        given = stored.credentials
+    return BackupSource(destination=new, credentials=replace(given, passphrase=passphrase))
+
+
+def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
+    """Change the time and the number of files to keep. Only an owed backup stays due."""
+    if (before := view.keyed(BackupSchedule, SCHEDULED)) is None:
+        raise NotFound(NO_SCHEDULE)
+    due = before.due_at if before.due_at <= now else next_run(spec.cron, now) or now
+    spec = replace(before.spec, cron=spec.cron, keep=spec.keep)
+    changed = replace(before, spec=spec, due_at=due, updated_at=now)
+    return Group((Update(changed),), "schedule changed")
+
+
+def remove_schedule(view: View) -> Group:
+    records = (*view.all_keyed(BackupSchedule), *view.all_keyed(OldPassphrases))
+    return Group((*map(Delete, records), *deselecting(view)), "schedule removed")
 
 
 def run_now(view: View, now: datetime) -> Group:
     schedule = view.keyed(BackupSchedule, SCHEDULED)
     if schedule is None:
-        raise NotFound("there is no backup schedule: set one with `shoal backup schedule`")
+        raise NotFound(NO_SCHEDULE)
     due = replace(schedule, due_at=min(schedule.due_at, now), error="")
     return Group((Update(due), *requesting_all(view, now)), "backup requested")
 
@@ -60,7 +108,7 @@ def check_passphrase(credentials: Credentials) -> None:
         raise InvalidArgument("a backup needs a passphrase", field="Passphrase")
 
 
-def _check(request: ScheduleRequest, now: datetime) -> None:
+def check_request(request: ScheduleRequest, now: datetime) -> None:
     spec = request.spec
     if len(msgspec.json.encode(request)) > _MAX_REQUEST_BYTES:
         raise InvalidArgument(f"a schedule has {_MAX_REQUEST_BYTES} bytes at most")

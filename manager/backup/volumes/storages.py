@@ -1,8 +1,8 @@
 """Opens the storage of volume backups, and reads an app's snapshots from it."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Iterable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import Callable, Iterable
+from contextlib import AbstractAsyncContextManager
 
 import msgspec
 
@@ -52,25 +52,25 @@ class Storages:
         schedule = schedule_of(self._view)
         return self._open(scheduled, schedule.mark if schedule is not None else "")
 
-    @asynccontextmanager
-    async def changing_to(self, new: BackupSource) -> AsyncIterator[None]:
-        """Re-key the repositories around a block that stores a schedule with `new`.
-
-        The old passphrase opens them until the new one is stored.
-        """
+    async def add_passphrase(self, new: BackupSource) -> None:
+        """Let another passphrase for the schedule's storage open its repositories too."""
         old = self.scheduled()
         if (
             old is None
             or storage_name(old.destination) != storage_name(new.destination)
             or old.credentials.passphrase == new.credentials.passphrase
         ):
-            yield
             return
         async with self.open(new) as repositories:
             await repositories.add_passphrase(old.credentials.passphrase)
             await repositories.check_passphrase()
-            yield
-            await repositories.remove_passphrase(old.credentials.passphrase)
+
+    async def revoke(self, passphrases: Iterable[str]) -> None:
+        """Replace these passphrases with the schedule's, in all repositories that they open."""
+        async with self.open(None) as repositories:
+            for passphrase in passphrases:
+                await repositories.add_passphrase(passphrase)
+                await repositories.remove_passphrase(passphrase)
 
     async def saved(self, app: str, source: BackupSource | None) -> list[Saved]:
         """Return the snapshots of an app's volumes.

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote
 
+from manager.backup.passphrase_notes import old_passphrases, what_opens_what
 from manager.backup.volumes.coverage import (
     AppVolume,
     all_volumes,
@@ -31,6 +32,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import BackupSchedule
+from shoal.model.backup_passphrases import REVOKE_COMMAND
 from shoal.model.formats.wording import ago, utc_text
 from shoal.model.shoal_labels import BACKUP_EXCLUDE
 from shoal.model.volume_backups import AppRestore
@@ -68,6 +70,21 @@ def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
     yield from (_failing(app, volumes) for app, volumes in by_app.items())
     if written := list(written_host_paths(view)):
         yield _host_paths(written)
+    if notes := what_opens_what(view):
+        yield Problem(
+            id="backup/passphrase",
+            kind=ProblemKind.BACKUP_FAILED,
+            severity=Severity.WARNING,
+            title="The backups have a new passphrase, and the old one is not revoked",
+            reason=sentences(*notes),
+            since=old_passphrases(view)[0].until,
+            actions=(
+                Action(label="Confirm the new one, and revoke the old", command=REVOKE_COMMAND),
+                Action(
+                    label="Set another one", command="shoal backup schedule --update-passphrase"
+                ),
+            ),
+        )
 
 
 def _names(volumes: Iterable[VolumeBackup | AppVolume]) -> list[str]:

@@ -7,27 +7,22 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from shoal.cli.backup import files, volume_schedule
+from shoal.cli.backup import files, schedule_change, volume_schedule
 from shoal.cli.backup.restore import describe
 from shoal.cli.backup.volume_status import check_volumes, failing, print_status
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.model.api.schedule_changes import DEFAULT_KEEP
 from shoal.model.api.shoal_routes import (
     BACKUP_CREATE,
     BACKUP_RUN,
-    BACKUP_SCHEDULE,
     BACKUP_STATUS,
     BACKUP_UNSCHEDULE,
     BACKUP_VERIFY,
 )
 from shoal.model.api.volume_backups import VolumeBackupStatus
-from shoal.model.backup import (
-    BackupStatus,
-    Credentials,
-    ScheduleRequest,
-    ScheduleSpec,
-    Verification,
-)
+from shoal.model.backup import BackupStatus, Credentials, Verification
+from shoal.model.backup_passphrases import REVOKE_FLAG
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _COMMANDS = {
@@ -39,7 +34,6 @@ _COMMANDS = {
     "off": "remove the schedule; existing backups are kept",
 }
 _POLL_SECONDS = 0.2
-_KEEP = 14
 
 
 def with_implied_command(words: list[str]) -> list[str]:
@@ -68,15 +62,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     schedule.add_argument(
         "--to",
         metavar="PLACE",
-        help="a directory on the leader, or s3://BUCKET/PATH",
+        help="a directory on the leader, or s3://BUCKET/PATH; without it, the place and"
+        " the passphrase stay",
     )
     schedule.add_argument(
         "--keep",
         type=int,
         metavar="N",
-        help=f"number of backups of the cluster to keep (default: {_KEEP})",
+        help=f"backups of the cluster to keep (default: as before, or {DEFAULT_KEEP})",
     )
     volume_schedule.add_arguments(schedule)
+    schedule_change.add_arguments(schedule)
     files.add_s3_arguments(schedule)
     schedule.set_defaults(usage_error=schedule.error)
     commands["status"].add_argument("--json", action="store_true", help="print JSON")
@@ -86,24 +82,30 @@ def run(arguments: argparse.Namespace) -> int:
     action = arguments.action
     if action is _create:
         _refuse_mistyped_command(arguments.file)
-    if action is _schedule and _changes_only_volumes(arguments):
-        return run_with_client(arguments, _select_volumes)
-    if action in (_create, _verify, _schedule):
-        arguments.passphrase = files.ask_passphrase(is_new=action is not _verify)
+    if action is _schedule:
+        return _run_schedule(arguments)
+    if action in (_create, _verify):
+        arguments.passphrase = files.ask_passphrase(is_new=action is _create)
     return run_with_client(arguments, action, needs_manager=action is not _verify)
 
 
-def _changes_only_volumes(arguments: argparse.Namespace) -> bool:
-    """Check the arguments of `schedule`; without WHEN and --to, it keeps the schedule."""
+def _run_schedule(arguments: argparse.Namespace) -> int:
+    """Run `schedule`. Without --to, it changes only the named parts of the schedule."""
     volume_schedule.take_back_cron(arguments)
-    required = {"WHEN": arguments.cron, "--to": arguments.to}
-    s3 = (arguments.s3_endpoint, arguments.s3_region, arguments.s3_ca)
-    is_kept = {*required.values(), arguments.keep} == {None} and not any(s3)
+    has_s3 = any((arguments.s3_endpoint, arguments.s3_region, arguments.s3_ca))
+    parts = {arguments.cron, arguments.to, arguments.keep}
+    is_kept = parts == {None} and not has_s3 and not arguments.update_passphrase
+    if arguments.drop_old_passphrases:
+        if not is_kept or volume_schedule.is_asked(arguments):
+            arguments.usage_error(f"{REVOKE_FLAG} cannot go with a change of the schedule")
+        arguments.passphrase = files.ask_passphrase(is_new=False)
+        return run_with_client(arguments, schedule_change.revoke)
     if is_kept and volume_schedule.is_asked(arguments):
-        return True
-    if missing := [name for name, value in required.items() if value is None]:
-        arguments.usage_error(f"the following arguments are required: {', '.join(missing)}")
-    return False
+        return run_with_client(arguments, _select_volumes)
+    if is_kept or (has_s3 and arguments.to is None):
+        missing = "WHEN, --to" if arguments.cron is None else "--to"
+        arguments.usage_error(f"the following arguments are required: {missing}")
+    return schedule_change.read_passphrase(arguments) or run_with_client(arguments, _schedule)
 
 
 def _refuse_mistyped_command(file: str) -> None:
@@ -154,17 +156,11 @@ async def _verify(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
-    destination, credentials = files.access_to(arguments.to, arguments)
-    spec = ScheduleSpec(
-        cron=arguments.cron.strip(),
-        destination=destination,
-        keep=_KEEP if arguments.keep is None else arguments.keep,
-    )
-    request = ScheduleRequest(spec=spec, credentials=credentials)
     selection = await volume_schedule.selection(client, arguments)
+    change = await schedule_change.confirmed_change(client, arguments)
     if arguments.no_volumes:
         await volume_schedule.apply(client, None)
-    status = await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
+    status = await schedule_change.apply(client, change)
     if selection is not None:
         await volume_schedule.apply(client, selection)
     return await _wait_for_backup(client, status)

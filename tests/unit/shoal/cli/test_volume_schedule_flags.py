@@ -39,7 +39,7 @@ def select(manager: Manager, *words: str) -> VolumeSelection | None:
 def test_abbreviations_and_required_arguments_stay(capsys: pytest.CaptureFixture[str]) -> None:
     arguments = parse("@daily", "--t", "/b", "--k", "3")
     assert (arguments.to, arguments.keep) == ("/b", 3)
-    for words in ((), ("@daily", "--volumes"), ("--keep=3", "--volumes")):
+    for words in ((), ("@daily", "--s3-region=eu")):
         with pytest.raises(SystemExit, match="2"):
             command.run(parse(*words))
         assert "are required" in capsys.readouterr().err

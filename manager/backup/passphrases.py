@@ -1,0 +1,82 @@
+"""Remembers the passphrases that the backup schedule has replaced."""
+
+import hmac
+import unicodedata
+from collections.abc import Iterable, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.backup.passphrase_notes import FILES_STAY, old_passphrases
+from manager.backup.volumes.status import storage_name
+from manager.store.encryption import Sealer
+from manager.view import View
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import SCHEDULED
+from shoal.model.backup_passphrases import OldPassphrase, OldPassphrases
+from shoal.model.changes import Change, Create, Delete, Update
+
+MOST_KEPT = 8
+"""restic tries at most 20 keys of a repository, and each costs time."""
+_ID = OldPassphrases.id_for(SCHEDULED)
+
+
+def is_same(one: str, other: str) -> bool:
+    first, second = (unicodedata.normalize("NFC", text).encode() for text in (one, other))
+    return hmac.compare_digest(first, second)
+
+
+def unsealed(sealer: Sealer, old: OldPassphrase) -> str:
+    return sealer.open(old.sealed, _ID).decode()
+
+
+def remembering(
+    view: View, sealer: Sealer, old: BackupSource | None, new: BackupSource, now: datetime
+) -> tuple[Change, ...]:
+    """Return the changes that note the passphrase which `new` replaces, if it does."""
+    if old is None or is_same(old.credentials.passphrase, new.credentials.passphrase):
+        return ()
+    before, storage = old_passphrases(view), storage_name(new.destination)
+    others = (
+        each
+        for each in before
+        if each.storage != storage
+        or not is_same(unsealed(sealer, each), new.credentials.passphrase)
+    )
+    replaced = OldPassphrase(
+        sealed=sealer.seal(old.credentials.passphrase.encode(), _ID),
+        storage=storage_name(old.destination),
+        location=old.destination.location,
+        since=before[-1].until if before else None,
+        until=now,
+    )
+    return _storing(view, (*others, replaced), now)
+
+
+def forgetting(view: View, gone: Sequence[OldPassphrase], now: datetime) -> tuple[Change, ...]:
+    return _storing(view, [each for each in old_passphrases(view) if each not in gone], now)
+
+
+def _storing(view: View, kept: Iterable[OldPassphrase], now: datetime) -> tuple[Change, ...]:
+    record, passphrases = view.keyed(OldPassphrases, SCHEDULED), tuple(kept)
+    if record is None:
+        new = OldPassphrases(id=_ID, created_at=now, updated_at=now, passphrases=passphrases)
+        return (Create(new),) if passphrases else ()
+    if not passphrases:
+        return (Delete(record),)
+    return (Update(replace(record, passphrases=passphrases, updated_at=now)),)
+
+
+def surplus(view: View) -> tuple[OldPassphrase, ...]:
+    """Return those beyond `MOST_KEPT`. The first stays: it is the last that somebody chose."""
+    return old_passphrases(view)[1 : 1 - MOST_KEPT]
+
+
+def risk_of(old: BackupSource | None, new: BackupSource) -> str:
+    """Say what a confirmed change to another passphrase does; empty if it stays."""
+    if old is None or is_same(old.credentials.passphrase, new.credentials.passphrase):
+        return ""
+    effect = "Only the new one will open the backups of volumes, also the earlier ones"
+    if storage_name(old.destination) != storage_name(new.destination):
+        effect = f"Only the old one opens the backups that stay in {old.destination.location}"
+    return f"this is not the schedule's passphrase. {effect}. {FILES_STAY}"

@@ -1,0 +1,97 @@
+"""Stores a backup schedule, and keeps the repositories' keys in step with its passphrase."""
+
+from collections.abc import Callable, Sequence
+
+from manager.backup import passphrases, schedule
+from manager.backup.passphrase_notes import old_passphrases, revocation_notes
+from manager.backup.volumes.status import storage_name
+from manager.backup.volumes.storages import OpenVolumes, Storages
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.model.api.schedule_changes import ScheduleChange
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import ScheduleRequest
+from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrase
+from shoal.model.changes import Group
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.volume_backups import VolumeSchedule
+
+
+class ScheduleChanges:
+    """Changes that can be interrupted at any point.
+
+    A new key is added before the schedule is stored, and an old one is noted until it is
+    deleted. So the schedule's passphrase always works, and no key is forgotten.
+    """
+
+    def __init__(self, operations: Operations, clock: Clock, open_storage: OpenVolumes) -> None:
+        self._view = operations.memory
+        self._sealer = operations.sealer
+        self._writer = operations.writer
+        self._now = clock.now
+        self._storages = Storages(self._view, self._sealer, open_storage)
+
+    def request_for(self, change: ScheduleChange) -> ScheduleRequest:
+        """Return the whole schedule after a change; raise if it is not valid."""
+        request = schedule.merged(self._view, self._storages.scheduled(), change)
+        schedule.check_request(request, self._now())
+        return request
+
+    def risk_of(self, request: ScheduleRequest) -> str:
+        return passphrases.risk_of(self._storages.scheduled(), _source(request))
+
+    async def set(self, request: ScheduleRequest) -> None:
+        """Store a schedule. The passphrase that it replaces still opens what it did."""
+        view, new = self._view, _source(request)
+        if view.all_keyed(VolumeSchedule):
+            await self._storages.add_passphrase(new)
+
+        def decide() -> Group:
+            old, now = self._storages.scheduled(), self._now()
+            group = schedule.set_schedule(view, request, self._sealer, now)
+            noted = passphrases.remembering(view, self._sealer, old, new, now)
+            return Group((*group.changes, *noted), group.reason)
+
+        await self._write(decide)
+        await self._revoke(passphrases.surplus(view))
+
+    async def confirm(self, passphrase: str) -> list[str]:
+        """Revoke the old passphrases after a confirmed change; return notes."""
+        try:
+            return await self.revoke_all(passphrase)
+        except ClusterError as error:
+            raise FailedPrecondition(
+                f"the new passphrase is set, but the old one is not revoked: {error}. Try again"
+                f" with `{REVOKE_COMMAND}`"
+            ) from error
+
+    async def revoke_all(self, passphrase: str) -> list[str]:
+        """Revoke the old passphrases for somebody who knows the present one; return notes."""
+        if (present := self._storages.scheduled()) is None:
+            raise NotFound(schedule.NO_SCHEDULE)
+        if not passphrases.is_same(passphrase, present.credentials.passphrase):
+            raise FailedPrecondition(
+                "this is not the schedule's present passphrase, so nothing was revoked. To make"
+                " it that, run `shoal backup schedule --update-passphrase`"
+            )
+        await self._revoke(olds := old_passphrases(self._view))
+        return revocation_notes(olds, storage_name(present.destination))
+
+    async def _revoke(self, olds: Sequence[OldPassphrase]) -> None:
+        if not olds or (present := self._storages.scheduled()) is None:
+            return
+        storage = storage_name(present.destination)
+        if here := [old for old in olds if old.storage == storage]:
+            await self._storages.revoke(
+                [passphrases.unsealed(self._sealer, old) for old in here]
+            )
+        await self._write(
+            lambda: Group(passphrases.forgetting(self._view, olds, self._now()), "revoked")
+        )
+
+    async def _write(self, decide: Callable[[], Group]) -> None:
+        await self._writer.write(lambda: (decide(), None))
+
+
+def _source(request: ScheduleRequest) -> BackupSource:
+    return BackupSource(destination=request.spec.destination, credentials=request.credentials)

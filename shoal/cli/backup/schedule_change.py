@@ -1,0 +1,140 @@
+"""Sends `shoal backup schedule` to the cluster, with a passphrase only where it needs one."""
+
+import argparse
+import os
+import sys
+
+from msgspec.structs import replace
+
+from shoal.cli.backup import files
+from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.command import run_with_client
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.common.error_text import printable
+from shoal.model.api.schedule_changes import DEFAULT_KEEP, ChangedSchedule, ScheduleChange
+from shoal.model.api.shoal_routes import (
+    BACKUP_REVOKE_PASSPHRASES,
+    BACKUP_SCHEDULE,
+    BACKUP_SCHEDULE_CHANGE,
+    BACKUP_STATUS,
+)
+from shoal.model.backup import (
+    BackupStatus,
+    Credentials,
+    ScheduleRequest,
+    ScheduleSpec,
+)
+from shoal.model.backup_passphrases import REVOKE_FLAG
+from shoal.model.errors import FailedPrecondition
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    either = parser.add_mutually_exclusive_group()
+    either.add_argument(
+        "--update-passphrase",
+        action="store_true",
+        help="confirm another passphrase; the old one no longer opens the backups of volumes",
+    )
+    either.add_argument(
+        REVOKE_FLAG,
+        action="store_true",
+        help="revoke the passphrases that were replaced without confirmation; needs the present"
+        " one",
+    )
+
+
+def read_passphrase(arguments: argparse.Namespace) -> int:
+    """Set `passphrase`, to "" if the schedule's is to stay. Return an exit status."""
+    arguments.passphrase = ""
+    arguments.needs_passphrase = arguments.update_passphrase or arguments.to is not None
+    is_offered = arguments.update_passphrase or os.environ.get(files.PASSPHRASE)
+    is_open = arguments.to is not None and not is_offered
+    if is_open and (status := run_with_client(arguments, _find_need)):
+        return status
+    if arguments.needs_passphrase:
+        arguments.passphrase = files.ask_passphrase(is_new=True)
+    return 0
+
+
+async def _find_need(client: Client, arguments: argparse.Namespace) -> int:
+    """No passphrase is needed at the schedule's own place, if the manager can keep it."""
+    present = (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule
+    if present and present.destination.location.rstrip("/") == arguments.to.rstrip("/"):
+        try:
+            await _send(client, ScheduleChange(dry_run=True))
+        except UnknownRoute:
+            return 0
+        arguments.needs_passphrase = False
+    return 0
+
+
+async def confirmed_change(client: Client, arguments: argparse.Namespace) -> ScheduleChange:
+    """Return the change that the arguments ask for. On a terminal, ask before a risky one."""
+    destination, credentials = None, Credentials(passphrase=arguments.passphrase)
+    if arguments.to is not None:
+        destination, credentials = files.access_to(arguments.to, arguments)
+    change = ScheduleChange(
+        cron=None if arguments.cron is None else arguments.cron.strip(),
+        keep=arguments.keep,
+        destination=destination,
+        credentials=credentials,
+        confirmed=arguments.update_passphrase,
+    )
+    try:
+        risk = (await _send(client, replace(change, dry_run=True))).risk
+    except UnknownRoute:
+        risk = await _risk_with_older_manager(client, change)
+        if risk and not change.confirmed:
+            print(f"warning: {risk}", file=sys.stderr)
+        return change
+    if risk and not change.confirmed and has_terminal():
+        await confirm([f"warning: {risk}"], "Change the passphrase?")
+        return replace(change, confirmed=True)
+    return change
+
+
+async def _risk_with_older_manager(client: Client, change: ScheduleChange) -> str:
+    _whole_request(change)
+    if (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule is None:
+        return ""
+    return (
+        "a manager runs an older Shoal, which cannot compare passphrases. If this is another"
+        " one, it replaces the old one for all backups of volumes at the same place"
+    )
+
+
+def _whole_request(change: ScheduleChange) -> ScheduleRequest:
+    if change.cron is None or change.destination is None:
+        raise FailedPrecondition(
+            "a manager runs an older Shoal, which cannot change a part of the schedule: give"
+            " WHEN, --to and the passphrase, or upgrade it"
+        )
+    keep = DEFAULT_KEEP if change.keep is None else change.keep
+    spec = ScheduleSpec(cron=change.cron, destination=change.destination, keep=keep)
+    return ScheduleRequest(spec=spec, credentials=change.credentials)
+
+
+async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
+    try:
+        changed = await _send(client, change)
+    except UnknownRoute:
+        request = _whole_request(change)
+        return await client.call("POST", BACKUP_SCHEDULE.path(), BackupStatus, body=request)
+    if changed.risk and not change.confirmed:
+        print("warning: the passphrase has changed without confirmation.", file=sys.stderr)
+    for note in changed.notes:
+        print(printable(f"{note}."), file=sys.stderr)
+    return changed.status
+
+
+async def revoke(client: Client, arguments: argparse.Namespace) -> int:
+    body, path = Credentials(passphrase=arguments.passphrase), BACKUP_REVOKE_PASSPHRASES.path()
+    changed = await client.call("POST", path, ChangedSchedule, body=body)
+    for note in changed.notes or ("There is no old passphrase to revoke",):
+        print(printable(f"{note}."))
+    return 0
+
+
+async def _send(client: Client, change: ScheduleChange) -> ChangedSchedule:
+    path = BACKUP_SCHEDULE_CHANGE.path()
+    return await client.call("POST", path, ChangedSchedule, body=change)
