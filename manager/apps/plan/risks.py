@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.renamed_app import rename_risks
 from manager.apps.records.manual_edits import edits_of, undone_edits
 from manager.apps.render.target import Target
 from manager.apps.specs.service_risks import adopted_paths, service_risks
@@ -30,6 +31,7 @@ def deploy_risks(
     risks, released = list[RiskyChange](), frozenset[str]()
     if deploy := target.deploy:
         risks += _other_project(deploy) if changing or deploy.is_unbuilt else ()
+        risks += rename_risks(view, deploy, [step.spec for step in steps])
         risks += deploy.binds.risks
         released = deploy.binds.released
     writers = _writers_outside(view, target.app.name)
