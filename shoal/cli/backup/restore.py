@@ -1,4 +1,4 @@
-"""`shoal restore FILE`."""
+"""`shoal restore FILE`, or a schedule's place instead of the file."""
 
 import argparse
 import gzip
@@ -7,7 +7,7 @@ import zlib
 
 import msgspec
 
-from shoal.cli.backup import files
+from shoal.cli.backup import files, places
 from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -32,6 +32,7 @@ class _Header(msgspec.Struct):
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     files.add_file_arguments(parser)
+    places.add_choice_arguments(parser)
     parser.add_argument(
         "--advertise-addr",
         default="",
@@ -75,6 +76,7 @@ def describe(contents: Contents) -> str:
 
 
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
+    await places.choose_file(arguments)
     snapshot = await files.read_cluster_backup(arguments)
     mesh = mesh_in(snapshot)
     if mesh is not None and not (await swarm_state(client)).node_id:

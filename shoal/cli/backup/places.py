@@ -1,0 +1,141 @@
+"""Chooses one of the cluster backups that a schedule has written to a directory or prefix."""
+
+import argparse
+import asyncio
+import os
+import posixpath
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import aclosing, suppress
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from shoal.cli.backup.files import access_to
+from shoal.cli.backup.restore_time import parse_time
+from shoal.common.backup import s3
+from shoal.common.backup.storage import open_storage
+from shoal.common.clock import SystemClock
+from shoal.model.backup import Credentials, Destination
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
+from shoal.model.formats.wording import ago, counted, utc_text
+
+_PREFIX = "shoal-"
+_NAME = re.compile(_PREFIX + r"(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)\.backup", re.ASCII)
+
+
+class ClusterBackup(NamedTuple):
+    """A file of a schedule; `cluster` is the start of the cluster's ID."""
+
+    taken_at: datetime
+    cluster: str
+    location: str
+
+
+def add_choice_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--at",
+        metavar="TIME",
+        help="if FILE is the directory or s3:// prefix of a schedule: the newest backup there"
+        " up to a time, as for `shoal app restore` (default: the newest)",
+    )
+    parser.add_argument(
+        "--cluster-id",
+        metavar="ID",
+        type=str.strip,
+        help="whose backup to take, if that place has several clusters' backups",
+    )
+
+
+def backups_among(place: str, names: Iterable[str]) -> Iterator[ClusterBackup]:
+    for found in filter(None, map(_NAME.fullmatch, names)):
+        with suppress(ValueError):  # no date, so no schedule has written it
+            taken_at = datetime.strptime(found["time"], "%Y%m%dT%H%M%S%z").astimezone(UTC)
+            yield ClusterBackup(taken_at, found["cluster"], posixpath.join(place, found[0]))
+
+
+def choose_backup(
+    place: str, backups: Sequence[ClusterBackup], at: datetime | None, cluster: str
+) -> ClusterBackup:
+    """Return the newest backup up to `at`. Never guess between clusters."""
+    if not backups:
+        raise NotFound(
+            f"{place} has no scheduled backup of a cluster: name the place that `shoal backup"
+            " schedule --to` was given, or a backup's file"
+        )
+    own = [b for b in backups if b.cluster.startswith(cluster) or cluster.startswith(b.cluster)]
+    if not own:
+        raise NotFound(
+            f"{place} has no backup of cluster {cluster[:80]!r}. It has:{_listing(backups)}"
+        )
+    if len({backup.cluster for backup in own}) > 1:
+        raise InvalidArgument(
+            f"{place} has backups of several clusters: choose one with --cluster-id ID"
+            + _listing(own)
+        )
+    if not (earlier := [backup for backup in own if at is None or backup.taken_at <= at]):
+        first = utc_text(min(own).taken_at)
+        raise NotFound(f"{place} has no backup that old; the cluster's first is of {first}")
+    return max(earlier)
+
+
+def _listing(backups: Sequence[ClusterBackup]) -> str:
+    by_cluster: dict[str, list[datetime]] = {}
+    for backup in sorted(backups, reverse=True):
+        by_cluster.setdefault(backup.cluster, []).append(backup.taken_at)
+    return "".join(
+        f"\n  {cluster}  {counted(len(times), 'backup')}, the newest of {utc_text(times[0])}"
+        for cluster, times in by_cluster.items()
+    )
+
+
+async def find_backup(
+    destination: Destination,
+    credentials: Credentials,
+    at: datetime | None = None,
+    cluster: str = "",
+) -> ClusterBackup:
+    """List a schedule's place, and choose as `choose_backup` does. It reads no file."""
+    async with open_storage(destination, credentials, SystemClock()) as storage:
+        names = await storage.names(_PREFIX)
+    place = destination.location
+    return choose_backup(place, list(backups_among(place, names)), at, cluster)
+
+
+async def choose_file(arguments: argparse.Namespace) -> None:
+    """If FILE is a schedule's place, replace it with a backup there, and say which."""
+    now, place = SystemClock().now(), arguments.file
+    at = None if arguments.at is None else parse_time(arguments.at, now)
+    if arguments.cluster_id == "":
+        raise InvalidArgument("--cluster-id is empty: leave it out to list the clusters")
+    if not await _is_place(arguments):
+        if at is not None or arguments.cluster_id:
+            raise InvalidArgument(
+                "--at and --cluster-id choose among the backups in a directory or s3:// prefix,"
+                f" and {place} is none: name the schedule's place, or leave them out"
+            )
+        return
+    backup = await find_backup(*access_to(place, arguments), at, arguments.cluster_id or "")
+    limit = "" if at is None else f" up to {utc_text(at)}"
+    print(
+        f"Using the newest backup{limit}: {backup.location} ({ago(backup.taken_at, now)})",
+        flush=True,
+    )
+    arguments.file = backup.location
+
+
+async def _is_place(arguments: argparse.Namespace) -> bool:
+    file: str = arguments.file
+    if not s3.is_url(file):
+        return file != "-" and await asyncio.to_thread(os.path.isdir, file)
+    directory, name = posixpath.split(file)
+    if not name or not s3.is_url(directory):
+        return True
+    # Reading comes first, because a key for one file may not be allowed to list.
+    async with open_storage(*access_to(directory, arguments), SystemClock()) as storage:
+        try:
+            async with aclosing(storage.read(name)) as content:
+                await anext(content, b"")
+        except FailedPrecondition:
+            with suppress(FailedPrecondition):  # reading the file reports its own error
+                return bool(await storage.names(f"{name}/{_PREFIX}"))
+    return False
