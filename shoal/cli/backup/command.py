@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from shoal.cli.backup import files, schedule_change, volume_schedule
+from shoal.cli.backup import files, places, schedule_change, volume_schedule
 from shoal.cli.backup.restore import describe
 from shoal.cli.backup.volume_status import check_volumes, failing, print_status
 from shoal.cli.client.api import Client
@@ -55,6 +55,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         command.set_defaults(action=action)
     files.add_file_arguments(commands["create"])
     files.add_file_arguments(commands["verify"])
+    places.add_choice_arguments(commands["verify"])
     schedule = commands["schedule"]
     schedule.add_argument(
         "cron", nargs="?", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly"
@@ -128,6 +129,7 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _verify(client: Client, arguments: argparse.Namespace) -> int:
+    await places.choose_file(arguments)
     async with files.open_file(arguments) as content:
         if not await files.is_of_cluster(content):
             size = 0
