@@ -14,6 +14,7 @@ from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 _RENEW_EVERY = HOLD_TIME / 4
@@ -96,8 +97,17 @@ class RestoreHolds:
                 continue  # it has expired after the swap, and no service has to move
             hold = replace(volume_moves.find_hold(self._view, name), source=lost)
             group = volume_moves.finish(self._view, hold, self._tools.clock.now())
-            changes |= {change.object.id: change for change in group.changes}
+            for change in group.changes:
+                changes[change.object.id] = _merged(changes.get(change.object.id), change)
         return iter(changes.values())
 
     def releasing(self) -> Iterator[Change]:
         return map(Delete, self._stored())
+
+
+def _merged(earlier: Change | None, later: Change) -> Change:
+    """Each hold takes only its own volumes off the app's list of empty ones."""
+    first, second = earlier.object if earlier else None, later.object
+    if isinstance(first, UnfinishedRestore) and isinstance(second, UnfinishedRestore):
+        return Update(replace(second, empty=tuple(e for e in second.empty if e in first.empty)))
+    return later

@@ -1,7 +1,8 @@
 """Restores an app's volumes: stage all, stop the services, save the present data, swap.
 
 Until the first swap nothing has changed, so a failed or interrupted job loses nothing. A new
-leader runs the job again, with the services still stopped if they had been.
+leader runs the job again, with the services still stopped if they had been. Volumes without
+data get no task before they are filled, even if the job fails.
 """
 
 import asyncio
@@ -18,28 +19,35 @@ from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.repositories import Repositories
+from manager.backup.volumes.restore_failures import awaiting, ending
 from manager.backup.volumes.restore_holds import RestoreHolds
 from manager.backup.volumes.restore_plan import aftermath, undeployed
 from manager.backup.volumes.restore_replication import asks_for_copies, replicate
 from manager.backup.volumes.restore_rights import check_unprivileged
-from manager.backup.volumes.restore_targets import services_using, targets_of
+from manager.backup.volumes.restore_starts import missing_images
+from manager.backup.volumes.restore_targets import targets_of
 from manager.backup.volumes.selection import storing
 from manager.backup.volumes.status import record_of
+from manager.backup.volumes.volume_users import services_using
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
-from manager.view import is_stopped
+from manager.orchestration.scheduler.volume_holds import users_of
+from manager.view import is_stopped, primary_of
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.volumes.snapshot_content import SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)
 _START_WAIT = timedelta(minutes=2)
+_IMAGE_WAIT = timedelta(seconds=30)
+"""A second attempt may find the image, as after a registry's hiccup."""
 _LONGEST_START = timedelta(minutes=30)
 _REPORT_SECONDS = 60.0
 _MAX_STEPS = 200
@@ -53,6 +61,7 @@ class RestoreJob:
         self._view = tools.memory
         self._restore = restore
         self._all_holds = RestoreHolds(tools, restore, restore.volumes)
+        self._empty: list[RestoredVolume] = []
         self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
 
     async def run(self) -> None:
@@ -60,6 +69,7 @@ class RestoreJob:
         try:
             async with asyncio.TaskGroup() as group:
                 renewing = group.create_task(self._all_holds.keep_renewing(), name="holds")
+                await self._reserve_empty_volumes()
                 await self._replace_all()
                 renewing.cancel()
             for volume, labels in self._to_replicate.items():
@@ -69,11 +79,12 @@ class RestoreJob:
             await self._wait_for_services()
         except Exception as failure:  # noqa: BLE001 - stored for the user
             error = f"{failure_text(failure).rstrip('.')}. {aftermath(self._restore)}"
+        view, now = self._view, self._tools.clock.now()
         await self._write(
-            self._all_holds.releasing,
+            lambda: chain(self._all_holds.releasing(), ending(view, self._restore, error, now)),
             state=RestoreState.FAILED if error else RestoreState.DONE,
             error=error,
-            updated_at=self._tools.clock.now(),
+            updated_at=now,
             sealed=b"",
         )
 
@@ -99,6 +110,27 @@ class RestoreJob:
             return None
         credentials = self._tools.storages.unsealed(self._restore.sealed, self._restore.id)
         return BackupSource(destination=destination, credentials=credentials)
+
+    async def _reserve_empty_volumes(self) -> None:
+        """Keep tasks off the volumes without data. Those of a lost node wait for it anyway."""
+        view = self._view
+        named = [v for v in self._restore.pending if v.name == v.volume and not v.lost_node]
+        empty = [volume for volume in named if await self._has_no_files(volume)]
+
+        def reserving() -> Iterator[Change]:
+            self._empty = [v for v in empty if not users_of(view, (v.volume,), v.node_id)]
+            return awaiting(view, self._restore, self._empty)
+
+        await self._write(reserving)
+
+    async def _has_no_files(self, volume: RestoredVolume) -> bool:
+        try:
+            return not (await self._tools.node_volumes.use(*_place(volume))).has_files
+        except ClusterError:  # judge by what is stored; the next request reports the error
+            record = self._view.keyed(UnfinishedRestore, self._restore.app)
+            known = {(e.volume, e.node_id) for e in record.empty} if record else set()
+            is_absent = report_of(self._view, volume.node_id).lacks(volume.volume)
+            return is_absent or (volume.volume, volume.node_id) in known
 
     async def _replace_all(self) -> None:
         """Replace all volumes together; before the first deploy, each dump when it can be."""
@@ -136,6 +168,10 @@ class RestoreJob:
                 holds.check()
                 await ready.swap()
                 origins[volume] = await tools.node_volumes.origin(*_place(volume))
+            new = [v for v in volumes if v in self._empty]
+            await self._wait_for_reports(
+                [v for v in new if not primary_of(self._view, v.volume)]
+            )
             done = (
                 replace(v, is_done=True) if v in volumes else v for v in self._restore.volumes
             )
@@ -155,7 +191,7 @@ class RestoreJob:
         restore, view = self._restore, self._view
         for volume in volumes:
             await self._tools.node_volumes.create(*_place(volume), {APP_LABEL: restore.app})
-        await self._wait_for_reports()
+        await self._wait_for_reports(restore.volumes)
         await self._step(
             f"Waiting for the first deploy of {restore.app}, because only its database can load"
             " a dump. Its services will start with the restored data",
@@ -169,9 +205,9 @@ class RestoreJob:
                 f"no service mounted volume {volumes[0].name} within a day"
             )
 
-    async def _wait_for_reports(self) -> None:
+    async def _wait_for_reports(self, volumes: Sequence[RestoredVolume]) -> None:
         """Wait until the scheduler knows the volumes; else it may start with empty ones."""
-        view, volumes = self._view, self._restore.volumes
+        view = self._view
 
         def are_reported() -> bool:
             return not any(report_of(view, v.node_id).lacks(v.volume) for v in volumes)
@@ -274,10 +310,10 @@ class RestoreJob:
     async def _wait_for_services(self) -> None:
         if not (names := self._services(self._restore.volumes)):
             if not self._view.services_of_app(self._restore.app):
-                await self._wait_for_reports()
+                await self._wait_for_reports(self._restore.volumes)
             return
         await self._step(f"Starting {first_names(names, 10)}")
-        began = self._tools.clock.now()
+        began, lacking_since = self._tools.clock.now(), None
         while True:
             await asyncio.sleep(0.5)  # the stopped tasks' replacements come a moment later
             late = [
@@ -288,9 +324,22 @@ class RestoreJob:
             ]
             if not late:
                 return
+            now = self._tools.clock.now()
+            if missing := await self._report_missing_images():
+                lacking_since = lacking_since or now
+                if now - lacking_since > _IMAGE_WAIT and not late[0].is_starting:
+                    raise FailedPrecondition(missing[0])
             limit = _LONGEST_START if late[0].is_starting else _START_WAIT
-            if self._tools.clock.now() - began > limit:
+            if now - began > limit:
                 raise Unavailable(f"a service does not start: {late[0].waiting[0]}")
+
+    async def _report_missing_images(self) -> list[str]:
+        restore = self._restore
+        missing = list(missing_images(self._view, restore.volumes, restore.created_at))
+        for step in (f"Warning: {text}" for text in missing):
+            if step not in restore.steps and len(restore.steps) < _MAX_STEPS:
+                await self._step(step)
+        return missing
 
 
 def _place(volume: RestoredVolume) -> tuple[NodeID, str, str]:

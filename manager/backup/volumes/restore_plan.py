@@ -8,14 +8,15 @@ from msgspec import Struct
 from manager.backup.replicated_targets import why_not_restored
 from manager.backup.volumes.catalog import Saved, newest_of_each
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
+from manager.backup.volumes.restore_starts import missing_images
 from manager.backup.volumes.restore_targets import (
     is_homeless,
     placed,
-    services_using,
     target_for,
     targets_of,
 )
 from manager.backup.volumes.selection import choose_names
+from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, primary_of
 from shoal.model.api.volume_backups import (
@@ -182,6 +183,7 @@ def describe(
     if waiting := undeployed(view, volumes):
         names = first_names([volume.volume for volume in waiting], 10)
         effects.append(f"the restore waits for the first deploy, to load a dump into {names}")
+    effects += missing_images(view, volumes)
     return RestorePlan(
         app=app,
         from_app=request.from_app or app,
@@ -232,6 +234,10 @@ def aftermath(restore: AppRestore) -> str:
         return "The data is restored."
     if not restore.has_begun_swapping and len(restore.pending) == len(restore.volumes):
         return "No volume was changed."
+    if not restore.has_begun_swapping:
+        done = sorted({volume.name for volume in restore.volumes if volume.is_done})
+        pending = sorted({volume.name for volume in restore.pending})
+        return f"Restored: {first_names(done, 10)}. Not changed: {first_names(pending, 10)}."
     advice = "run the restore again"
     if restore.undo:
         undo = app_command("restore", restore.app, ("--backup", restore.undo))

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from shlex import quote
 
 from manager.backup.volumes.job_tools import JobTools
-from manager.backup.volumes.restore_targets import services_using
+from manager.backup.volumes.volume_users import services_using
 from manager.control.replicated_volumes import check_managers
 from manager.control.wait_until import wait_until
 from manager.orchestration.replication import nodes

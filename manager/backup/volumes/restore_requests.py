@@ -6,15 +6,22 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.backup.volume_moves import new_hold
+from manager.backup.volumes.restore_failures import cancelling, requesting
 from manager.backup.volumes.restore_holds import holds_of
 from manager.backup.volumes.restore_plan import Restoration, aftermath
 from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.volume_backups import RestoreRequest, RestoreState, RestoreStatus
+from shoal.model.api.volume_backups import (
+    RestoreRequest,
+    RestoreState,
+    RestoreStatus,
+    app_command,
+)
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Create, Delete, Group, Update
-from shoal.model.errors import Conflict, NotFound
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore
 
 
@@ -51,12 +58,13 @@ def start_restore(
         restore = replace(restore, destination=source.destination, sealed=sealed)
     before = view.keyed(AppRestore, app)
     change = Update(replace(restore, guard=before.guard)) if before else Create(restore)
-    return Group((change,), "restore requested"), restore_status(restore)
+    changes = (change, *requesting(view, restore, request))
+    return Group(changes, "restore requested"), restore_status(restore)
 
 
 def cancel_restore(view: View, app: str, now: datetime) -> Group:
     if (restore := view.keyed(AppRestore, app)) is None or restore.has_ended:
-        raise NotFound(f"no restore of app {app} is running")
+        return _dismiss_failure(view, app)
     if restore.has_begun_swapping:
         raise Conflict(f"the restore of app {app} has begun to replace data: let it finish")
     ended = replace(
@@ -69,7 +77,29 @@ def cancel_restore(view: View, app: str, now: datetime) -> Group:
     holds = filter(
         None, (view.keyed(VolumeHold, name) for name in holds_of(restore, restore.volumes))
     )
-    return Group((Update(ended), *map(Delete, holds)), "restore cancelled")
+    changes = (Update(ended), *map(Delete, holds), *cancelling(view, restore))
+    return Group(changes, "restore cancelled")
+
+
+def _dismiss_failure(view: View, app: str) -> Group:
+    if (record := view.keyed(UnfinishedRestore, app)) is None or record.failure is None:
+        raise NotFound(f"no restore of app {app} is running")
+    if record.empty:
+        raise FailedPrecondition(
+            f"the restore of app {app} has failed, and volume {record.empty[0].volume} has no"
+            " data: restore it again, or start without the data:"
+            f" {app_command('restore', app, ('--start-empty',))}"
+        )
+    return Group((Delete(record),), "the present data is kept")
+
+
+def start_empty(view: View, app: str) -> Group:
+    """Let the services start whose data a failed restore has not brought back."""
+    check_idle(view, app)
+    record = view.keyed(UnfinishedRestore, app)
+    if record is None or not any(empty.has_failed for empty in record.empty):
+        raise NotFound(f"no service of app {app} waits for the data of a failed restore")
+    return Group((Delete(record),), "its services start with empty volumes")
 
 
 def restore_status(restore: AppRestore) -> RestoreStatus:

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from manager.backup.volumes.node_volumes import NodeVolumes
-from manager.backup.volumes.restore_targets import services_using
+from manager.backup.volumes.volume_users import services_using
 from manager.control.store_writer import StoreWriter
 from manager.view import View
 from shoal.common.engine_http.callers import caller_sees

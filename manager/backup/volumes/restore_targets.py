@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from manager.backup.replicated_targets import primary_name
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
+from manager.backup.volumes.volume_users import services_using
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
@@ -15,29 +16,17 @@ from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.sidecars import linked_services
-from manager.view import View, adopted_volumes
+from manager.view import View
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Service
+from shoal.model.objects import Node
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import NodeRole
 from shoal.model.volume_backups import RestoredVolume
-from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
+from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import VolumeClaim
 
 NOWHERE = NodeID("")
-
-
-def services_using(view: View, volume: str) -> list[Service]:
-    """Return the services of all apps that mount a volume of this name."""
-
-    def mounts(service: Service) -> bool:
-        adopted = adopted_volumes(view, service)
-        return (adopted is not None and volume in adopted.names.values()) or any(
-            may_be_same(volume, mount.source) for mount in volume_mounts(service.spec)
-        )
-
-    return [service for service in view.services() if mounts(service)]
 
 
 def targets_of(view: View, app: str) -> list[AppVolume]:

@@ -1,10 +1,12 @@
-"""Volume holds keep a volume's tasks stopped while the volume is being copied. Pure."""
+"""Keeps a volume's tasks stopped while it is being copied, or lacks its restored data. Pure."""
 
 from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
+from shoal.model.api.volume_backups import app_command
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
@@ -12,8 +14,11 @@ from shoal.model.objects import Task
 from shoal.model.states import TaskState
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
+from shoal.model.unfinished_restores import UnfinishedRestore
+from shoal.model.volume_backups import AppRestore
 
 HELD = "waits while volume"
+UNRESTORED = "waits for the data of volume"
 
 
 def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:
@@ -45,10 +50,31 @@ def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:
 
 
 def why_held(view: View, task: Task, node: NodeID) -> str | None:
-    """Return a wait reason if the task's volume is being copied on this node."""
+    """Return a wait reason if the task's volume is being copied, or is still empty."""
     for hold in view.all_keyed(VolumeHold):
         if node in hold.nodes and (held := mounted_volumes(view, task, node) & {*hold.volumes}):
             return f"{HELD} {min(held)} is copied"
+    reasons = (_why_empty(view, task, node, r) for r in view.all_keyed(UnfinishedRestore))
+    return next(filter(None, reasons), None)
+
+
+def _why_empty(view: View, task: Task, node: NodeID, record: UnfinishedRestore) -> str | None:
+    """A node that lacks the volume would create an empty one, so the task waits there too."""
+    restore = view.keyed(AppRestore, record.app)
+    coming = {v.volume for v in restore.pending} if restore and not restore.has_ended else ()
+    for empty in record.empty:
+        is_empty_here = node == empty.node_id or report_of(view, node).lacks(empty.volume)
+        if not is_empty_here or empty.volume not in mounted_volumes(view, task, node):
+            continue
+        if empty.volume in coming:
+            return f"{HELD} {empty.volume} is copied"
+        if empty.has_failed and record.failure is not None:
+            return (
+                f"{UNRESTORED} {empty.volume}, whose restore has failed:"
+                f" {record.failure.error.rstrip('.')}. Restore it again (`shoal status` has the"
+                " commands), or start without the data:"
+                f" {app_command('restore', record.app, ('--start-empty',))}"
+            )
     return None
 
 

@@ -16,7 +16,7 @@ from shoal.cli.backup.app_backups import (
 )
 from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.volume_status import POLL_SECONDS, needing_volume_backups, patiently
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands
@@ -27,6 +27,7 @@ from shoal.model.api.shoal_routes import (
     APP_RESTORE_CANCEL,
     APP_RESTORE_PLAN,
     APP_RESTORE_STATUS,
+    APP_START_EMPTY,
 )
 from shoal.model.api.volume_backups import (
     RestorePlan,
@@ -62,7 +63,16 @@ def add_commands(commands: Subcommands) -> None:
         ("--dry-run", "show what would be restored"),
     ):
         parser.add_argument(flag, action="store_true", help=text)
-    which.add_argument("--cancel", action="store_true", help="cancel a running restore")
+    which.add_argument(
+        "--cancel",
+        action="store_true",
+        help="cancel a running restore, or dismiss a failed one",
+    )
+    which.add_argument(
+        "--start-empty",
+        action="store_true",
+        help="after a failed restore, let the services that wait for it start without the data",
+    )
     add_yes_argument(parser)
     add_source_arguments(parser)
     parser.set_defaults(action=_run)
@@ -73,6 +83,14 @@ def _run(arguments: argparse.Namespace) -> int:
         raise InvalidArgument("--backup is empty: see `shoal app backups`")
     if arguments.cancel and arguments.dry_run:
         raise InvalidArgument("--cancel has no dry run")
+    if arguments.start_empty:
+        others = (arguments.volumes, arguments.node, arguments.lost, arguments.no_backup)
+        if arguments.dry_run or arguments.place or any(others):
+            raise InvalidArgument(
+                "--start-empty applies to all waiting services of the app, and reads no"
+                " backup: give it only --app"
+            )
+        return run_with_client(arguments, _start_empty)
     at = None if arguments.at is None else parse_time(arguments.at, SystemClock().now())
     arguments.request = RestoreRequest(
         at=at,
@@ -91,6 +109,18 @@ async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
     with needing_volume_backups(client):
         await client.send("DELETE", APP_RESTORE_CANCEL.path(app=app))
     print(f"Cancelled the restore of {app}.")
+    return 0
+
+
+async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
+    app = arguments.into or await named_app(client, arguments)
+    try:
+        await client.send("POST", APP_START_EMPTY.path(app=app))
+    except UnknownRoute as error:
+        raise FailedPrecondition(
+            f"--start-empty needs Shoal 0.4: upgrade {client.url}"
+        ) from error
+    print(f"The services of {app} no longer wait, and start with empty volumes.")
     return 0
 
 
@@ -144,7 +174,8 @@ async def _follow(client: Client, status: RestoreStatus) -> RestoreStatus:
 
 def _report(status: RestoreStatus, plan: RestorePlan, place: str | None) -> int:
     if status.state is RestoreState.FAILED:
-        raise FailedPrecondition(status.error)
+        hint = "" if "cancelled" in status.error else " `shoal status` shows what to do next."
+        raise FailedPrecondition(f"{status.error.rstrip('.')}.{hint}")
     if status.state is RestoreState.WAITING:
         print(f"Deploy {status.app} within a day to finish the restore: shoal deploy")
         return 0

@@ -1,0 +1,59 @@
+"""Restores that have failed, and the services that wait for their data."""
+
+from collections.abc import Iterator
+from urllib.parse import quote
+
+from manager.backup.volumes.volume_users import services_using
+from manager.monitoring.problems.wording import capitalized, listed, sentences
+from manager.view import View, is_stopped
+from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.api.volume_backups import app_command
+from shoal.model.unfinished_restores import RestoreFailure, UnfinishedRestore
+
+
+def failed_restores(view: View) -> Iterator[Problem]:
+    """Yield a problem for each app whose restore has failed; it lasts during a retry."""
+    for record in view.all_keyed(UnfinishedRestore):
+        if record.failure is not None:
+            yield _problem(view, record, record.failure)
+
+
+def _problem(view: View, record: UnfinishedRestore, failure: RestoreFailure) -> Problem:
+    app, empty = record.app, sorted({e.volume for e in record.empty if e.has_failed})
+    users = [s for volume in empty or failure.volumes for s in services_using(view, volume)]
+    waiting = sorted({s.spec.name for s in users if empty and not is_stopped(view, s)})
+    title = f"the restore of {app} has failed"
+    if waiting:
+        title = f"{listed(waiting)} {'are' if len(waiting) > 1 else 'is'} down: {title}"
+    last = Action(
+        label="Keep the present data", command=app_command("restore", app, ("--cancel",))
+    )
+    if empty:
+        last = Action(
+            label=f"Start without the data of {listed(empty)}",
+            command=app_command("restore", app, ("--start-empty",)),
+        )
+    return Problem(
+        id=f"restore/{app}",
+        kind=ProblemKind.CANNOT_START if waiting else ProblemKind.BACKUP_FAILED,
+        severity=Severity.CRITICAL if waiting else Severity.ERROR,
+        title=title if waiting else capitalized(title),
+        reason=sentences(
+            capitalized(failure.error),
+            f"Services that mount {listed(empty)} wait, instead of starting without data"
+            if empty
+            else "",
+            f"`{failure.listing}` lists the backups",
+        ),
+        since=failure.at,
+        services=tuple(sorted({service.spec.name for service in users})),
+        actions=(
+            Action(label="Try again, once the cause is fixed", command=failure.retry),
+            Action(
+                label="Restore another backup",
+                command=failure.other,
+                link=f"/stacks/{quote(app, safe='')}/backups",
+            ),
+            last,
+        ),
+    )
