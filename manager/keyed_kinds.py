@@ -60,6 +60,7 @@ from shoal.model.replication.requests import VolumeRequest
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.sidecars import NamespaceOwners
+from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
@@ -134,6 +135,7 @@ KINDS = (
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
     Kind(AppImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(AppRestore, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(UnfinishedRestore, Owner.APP, Lifetime.OWNER, affects_plans=False),
     Kind(ComposeFiles, Owner.SERVICE, Lifetime.CUSTOM, prefix=service_owner("")),
     Kind(ServiceStop, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(ServiceScale, Owner.SERVICE, Lifetime.CUSTOM),

@@ -183,6 +183,11 @@ class VolumeBackupHandlers:
         )
         return call.empty()
 
+    @handles(shoal_routes.APP_START_EMPTY)
+    async def start_empty(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: restore_requests.start_empty(self._memory, call.parts["app"]))
+        return call.empty()
+
     async def _relay(
         self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
     ) -> web.Response | None:

@@ -57,6 +57,7 @@ from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
+from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
@@ -116,8 +117,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():
                 yield _of_backup(after)
-            case VolumeHold() | VolumeRequest():
-                yield from _of_volume(change, after, group.reason)
+            case VolumeHold() | VolumeRequest() | UnfinishedRestore():
+                yield from _of_volume(change, after, group)
             case EndedSession():
                 if isinstance(change, Create):
                     yield Description("user", "logout", "")
@@ -210,9 +211,13 @@ def _public_values(stored: StoredObject) -> dict[str, str]:
 
 
 def _of_volume(
-    change: Change, record: VolumeHold | VolumeRequest, reason: str
+    change: Change, record: VolumeHold | VolumeRequest | UnfinishedRestore, group: Group
 ) -> Iterator[Description]:
-    if isinstance(record, VolumeRequest):
+    reason = group.reason
+    if isinstance(record, UnfinishedRestore):
+        if len(group.changes) == 1:  # otherwise it only follows a restore, or the app
+            yield Description("app", "cancel restore", record.app, reason)
+    elif isinstance(record, VolumeRequest):
         action = f"cancel {record.action}" if isinstance(change, Delete) else str(record.action)
         yield Description("volume", action, record.name, reason)
     elif not isinstance(change, Update):  # renewals would flood the log

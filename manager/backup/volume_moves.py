@@ -39,6 +39,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import Availability, TaskState
+from shoal.model.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 MAX_VOLUMES = 100
@@ -283,9 +284,31 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
             for change in replacing(view, service, target, names, now)
         ),
         *map(Delete, outdated_copies.records_of(view, target.id, hold.volumes)),
+        *_no_longer_empty(view, hold, target.id),
         Delete(hold),
     )
     return Group(changes, "volume moved" if hold.source else "volume restored")
+
+
+def _no_longer_empty(view: View, hold: VolumeHold, target: NodeID) -> Iterator[Change]:
+    """End the wait for the data of restored volumes; one that has only moved stays empty."""
+    is_move = hold.source is not None and not is_lost(view.node(hold.source))
+    for record in view.all_keyed(UnfinishedRestore):
+        copied = [
+            e
+            for e in record.empty
+            if e.volume in hold.volumes
+            if e.node_id in hold.nodes or (not is_move and _is_absent(view, e))
+        ]
+        if copied:
+            moved = (replace(e, node_id=target) for e in copied if is_move)
+            rest = (e for e in record.empty if e not in copied)
+            yield Update(replace(record, empty=(*rest, *moved)))
+
+
+def _is_absent(view: View, empty: EmptyVolume) -> bool:
+    node = empty.node_id
+    return is_lost(view.node(node)) or report_of(view, node).lacks(empty.volume)
 
 
 def _anonymous_names(

@@ -27,6 +27,7 @@ from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import name_of, unreachable
+from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
 from manager.sidecars import is_healthy
@@ -465,6 +466,7 @@ def _may_roll_back(view: View, service: Service) -> bool:
     if (
         is_job(service.spec)
         or is_restoring(view, service)
+        or lacks_restored_data(view, service)
         or update_rule(service.spec).failure_action is not FailureAction.ROLLBACK
     ):
         return False

@@ -9,13 +9,14 @@ from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
-from manager.orchestration.scheduler.volume_holds import HELD
+from manager.orchestration.scheduler.volume_holds import HELD, UNRESTORED
 from manager.view import View, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
@@ -40,6 +41,8 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
     by_id: dict[str, list[Trouble]] = defaultdict(list)
     for trouble in sorted(troubles, key=lambda one: one.name):
+        if trouble.task and trouble.task.status.err.startswith(UNRESTORED):
+            continue  # the restore's problem covers it
         host = _host_to_blame(trouble, lost, filling)
         (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
@@ -70,6 +73,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.store_problems(view, facts, full),
         *cluster.backup_problems(view, facts),
         *volume_backups.backup_risks(view, facts),
+        *failed_restores(view),
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, broken),
         *unserved_domains(view),

@@ -19,6 +19,8 @@ from shoal.model.objects import (
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.states import WILL_RETRY, TaskState
+from shoal.model.unfinished_restores import UnfinishedRestore
+from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumes,
@@ -134,6 +136,8 @@ def changed_node(event: Event, view: View) -> Iterable[str]:
     NodeVolumes,
     VolumeClaim,
     VolumeHold,
+    AppRestore,
+    UnfinishedRestore,
     OutdatedCopy,
     AnonymousVolumes,
     AppPlacement,

@@ -37,6 +37,7 @@ from manager.orchestration.orchestrator.slots import (
     slot_key_of,
     why_it_must_leave,
 )
+from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of, starts_first
 from manager.serving import awaits_successor
 from manager.start_failures import is_blamed_on_node
@@ -408,6 +409,8 @@ class _Step:
         """Return the service with its update paused or rolled back; None to continue."""
         why = f"{BY_FAILURE} {task}"
         if self._rule.failure_action is FailureAction.CONTINUE:
+            return None
+        if lacks_restored_data(self._make.view, self._service):
             return None
         resumes = RESUMES if is_restoring(self._make.view, self._service) else ""
         if resumes and not self._rollback:

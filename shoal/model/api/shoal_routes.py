@@ -292,6 +292,9 @@ APP_RESTORE_STATUS = Route(
 APP_RESTORE_CANCEL = Route(
     "DELETE", "/shoal/v1/apps/{app}/restore", DEPLOYER, feature="backups"
 )
+APP_START_EMPTY = Route(
+    "POST", "/shoal/v1/apps/{app}/restore/start-empty", DEPLOYER, feature="backups"
+)
 
 # Backups and moves of volumes; `?name=` selects the volume, and `&node=` another node
 VOLUME_STATUS = Route("GET", "/shoal/v1/volume", ADMIN, stream=True)

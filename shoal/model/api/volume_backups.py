@@ -11,7 +11,8 @@
     POST   /shoal/v1/apps/APP/restore/plan     RestoreRequest -> RestorePlan; changes nothing
     POST   /shoal/v1/apps/APP/restore          RestoreRequest -> RestoreStatus
     GET    /shoal/v1/apps/APP/restore          RestoreStatus of the last restore, or null
-    DELETE /shoal/v1/apps/APP/restore          cancels a restore
+    DELETE /shoal/v1/apps/APP/restore          cancels a restore, or dismisses a failed one
+    POST   /shoal/v1/apps/APP/restore/start-empty  ends the wait after a failed restore
 
 Volumes use the times, the destination and the passphrase of the cluster's schedule
 (`shoal.model.backup`). The leader takes backups and restores them in the background: clients
