@@ -35,8 +35,10 @@ class Backups:
         """Open the volumes' repositories. Its callers have imported their code already."""
         from manager.backup.volumes.repositories import open_repositories
 
-        state, clock = Path(self._config.state), self._source[-1]
-        return open_repositories(source.destination, source.credentials, state, clock, mark)
+        state, (_, _, cluster, clock) = Path(self._config.state), self._source
+        return open_repositories(
+            source.destination, source.credentials, state, clock, mark, cluster=cluster
+        )
 
     async def content(self, passphrase: str) -> AsyncIterator[bytes]:
         """Yield a backup file."""

@@ -2,6 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
+from typing import Protocol
 
 import structlog
 from msgspec.structs import replace
@@ -25,17 +26,45 @@ Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
 """Takes a backup, given the schedule and the last restore time; returns its location."""
 
 
+class Images(Protocol):
+    """Keeps the images that no registry has at the schedule's destination."""
+
+    async def store(self) -> bool:
+        """Store the missing ones; return whether that has worked. Errors are recorded."""
+        ...
+
+    async def write_result(self) -> None:
+        """Write the record of the last `store`, if the cluster's store has refused it."""
+        ...
+
+    def seconds_until_retry(self) -> float | None:
+        """Return when a failed `store` is repeated; None if it has not failed."""
+        ...
+
+    async def expire(self) -> None:
+        """Delete the images that no kept backup needs."""
+        ...
+
+
 class ScheduledBackups:
     """Takes scheduled backups.
 
     State is in the store, so a new leader catches up on missed ones.
     """
 
-    def __init__(self, memory: Memory, commit: Commit, save: Save, clock: Clock) -> None:
+    def __init__(
+        self,
+        memory: Memory,
+        commit: Commit,
+        save: Save,
+        clock: Clock,
+        images: Images | None = None,
+    ) -> None:
         self._memory = memory
         self._commit = commit
         self._save = save
         self._clock = clock
+        self._images = images
         self._unstored_result: tuple[Change, ...] = ()
 
     async def reconcile(self) -> float | None:
@@ -48,13 +77,28 @@ class ScheduledBackups:
             schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
             if schedule is None:
                 return None
-            if (seconds := self._seconds_left(schedule)) > 0:
+            if (seconds := self._seconds_left(schedule)) <= 0:
+                if self._images is not None:
+                    await self._images.store()
+            elif not await self._has_caught_up_on_images():
                 return min(seconds, _LONGEST_SLEEP)
+            if self._memory.keyed(BackupSchedule, SCHEDULED) != schedule:
+                return 0.0  # it has changed during the upload of images
             self._unstored_result = await self._attempt(schedule)
+        if self._images is not None:
+            await self._images.write_result()
         outcome = await self._commit.commit([Group(self._unstored_result, "scheduled backup")])
         self._unstored_result = ()
         await self._memory.wait_for(outcome.revision)
         return 0.0
+
+    async def _has_caught_up_on_images(self) -> bool:
+        """Retry images that have failed. Only a success is worth a backup that records it."""
+        if self._images is None:
+            return False
+        await self._images.write_result()
+        seconds = self._images.seconds_until_retry()
+        return seconds is not None and seconds <= 0 and await self._images.store()
 
     def _seconds_left(self, schedule: BackupSchedule) -> float:
         now, due = self._clock.now(), due_at(self._memory, schedule)
@@ -73,6 +117,8 @@ class ScheduledBackups:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
         _log.info("backup taken", location=location)
+        if self._images is not None:
+            await self._images.expire()
         now, before = self._clock.now(), self._memory.keyed(LastBackup, SCHEDULED)
         return (
             Update(replace(schedule, updated_at=now, due_at=_next(schedule, now), error="")),

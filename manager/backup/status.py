@@ -4,9 +4,11 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.backup.images.status import image_status
 from manager.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
 from shoal.model.changes import Change, Create, Update
+from shoal.model.image_backups import ImageBackup
 
 GRACE = timedelta(minutes=5)
 """Grace period before a due backup is reported as overdue."""
@@ -25,7 +27,9 @@ def overdue(view: View, now: datetime) -> str:
     cluster, last = view.cluster(), _newest(view)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
         due = due_at(view, schedule)
-        if not schedule.error and now < due + GRACE:
+        images = view.keyed(ImageBackup, SCHEDULED)
+        uploading_until = images.busy_until if images is not None else None
+        if not schedule.error and now < max(due, uploading_until or due) + GRACE:
             return ""
         why = schedule.error or "the leader has not taken it"
         return f"the backup of {due:%Y-%m-%d %H:%M} UTC is overdue: {why}"
@@ -38,7 +42,7 @@ def overdue(view: View, now: datetime) -> str:
 
 
 def backup_status(view: View, now: datetime) -> BackupStatus:
-    status = BackupStatus(overdue=overdue(view, now))
+    status = BackupStatus(overdue=overdue(view, now), images=image_status(view))
     if (last := _newest(view)) is not None:
         status = replace(status, last_at=last.updated_at, last_location=last.location)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:

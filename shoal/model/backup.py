@@ -78,6 +78,15 @@ class ConstraintWaivers(KeyedObject, frozen=True, kw_only=True, gc=False):
     by_task: Mapping[TaskID, tuple[str, ...]]
 
 
+class ImageBackupStatus(FullJSON, frozen=True, kw_only=True):
+    """How many images that no registry has are in the last backup, and whose are not."""
+
+    stored: int = 0
+    unsaved_apps: tuple[str, ...] = ()
+    lacks_restic: bool = False
+    error: str = ""
+
+
 class BackupStatus(FullJSON, frozen=True, kw_only=True):
     """The response of `GET /shoal/v1/backup`. `overdue` is a message, empty if not overdue."""
 
@@ -88,6 +97,7 @@ class BackupStatus(FullJSON, frozen=True, kw_only=True):
     last_location: str = ""
     error: str = ""
     overdue: str = ""
+    images: ImageBackupStatus | None = None
 
 
 class Contents(FullJSON, frozen=True, kw_only=True):

@@ -2,15 +2,19 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
+from manager.backup.images.status import needed_images, owners_of, stored_digests, without_copy
 from manager.backup.restore import anonymous_volumes
 from manager.backup.restore.takeover import States
 from manager.backup.restore.volumes import lost_disk
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
 from manager.view import View, has_mesh, is_returning
+from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
+from shoal.model.volume_backups import VolumeBackupRecord
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 
@@ -60,9 +64,8 @@ def notes(
         "not in the backup; their containers are removed, their volumes stay": (
             task.service_name for task in found if view.service(task.service_id) is None
         ),
-        "volumes missing from their node; their services wait for `shoal volume restore`": (
-            _on_lost_disks(view, states)
-        ),
+        **_about_images(view, states),
+        **_about_lost_volumes(view, states),
         "lack an anonymous volume; they wait for its node or `shoal app restore --lost`": (
             anonymous_volumes.not_found(view, states, are_awaited=True)
         ),
@@ -84,13 +87,47 @@ def notes(
         )
 
 
-def _on_lost_disks(view: View, states: States) -> Iterator[str]:
-    """Yield the named volumes of services that are gone from a node that has responded."""
+def _about_images(view: View, states: States) -> dict[str, Iterable[str]]:
+    """Name the apps with images that no registry has, unless a node is running them."""
+    running = {
+        name.partition("@")[2]
+        for task in view.tasks()
+        if task.node_id in states and task.status.state is TaskState.RUNNING
+        for name in image_names(task.service_spec)
+    }
+    images = [image for image in needed_images(view) if image.digest not in running]
+    return {
+        "images that are fetched from the backups if no node has them, for": (
+            owners_of(images, stored_digests(view))
+        ),
+        "no backup has their images; if no node has them either, run `shoal deploy` for": (
+            image.owner for image in without_copy(view, images)
+        ),
+    }
+
+
+def _about_lost_volumes(view: View, states: States) -> dict[str, Iterable[str]]:
+    records = view.all_keyed(VolumeBackupRecord)
+    saved = {(r.app, r.origin.volume) for r in records if r.origin is not None}
+    lost = set(_on_lost_disks(view, states))
+    return {
+        "volumes missing from their node; their services wait for `shoal app restore --lost`": (
+            f"{volume} (app {app})" for app, volume in lost & saved
+        ),
+        "volumes missing from their node; their services wait for `shoal volume restore`": (
+            {volume for _, volume in lost} - {volume for _, volume in lost & saved}
+        ),
+    }
+
+
+def _on_lost_disks(view: View, states: States) -> Iterator[tuple[str, str]]:
+    """Yield app and name of the named volumes that are gone from a node that has responded."""
     anonymous = {name for r in view.all_keyed(AnonymousVolumes) for name in r.names.values()}
     for claim in view.all_keyed(VolumeClaim):
         is_lost = claim.node_id in map(lost_disk, states)
-        if is_lost and view.service_named(claim.service) and claim.volume not in anonymous:
-            yield claim.volume
+        service = view.service_named(claim.service)
+        if is_lost and service is not None and claim.volume not in anonymous:
+            yield app_of(service.spec.labels), claim.volume
 
 
 def _lacking_a_copy(view: View, states: States) -> Iterator[str]:

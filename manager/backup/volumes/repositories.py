@@ -1,5 +1,7 @@
 """The restic repositories at a destination: `volumes/NAME` for each volume.
 
+`apps/CLUSTER` has the images of a cluster's apps. No node is ever granted access to it.
+
 They are found and opened with the destination and its credentials alone, without the store.
 """
 
@@ -10,8 +12,10 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from manager.backup.volumes.image_repository import ImageRepository
 from manager.backup.volumes.repository import Repository, WrongPassphrase
 from manager.backup.volumes.repository_files import (
+    APPS,
     CONFIG,
     VOLUME_NAME,
     VOLUMES,
@@ -40,15 +44,18 @@ async def open_repositories(
     state: Path,
     clock: Clock,
     mark: str = "",
+    *,
+    cluster: str = "",
 ) -> AsyncIterator["Repositories"]:
     """Open a destination. `state` is this host's state directory.
 
     `mark` is what `Repositories.mark` has returned earlier. A destination without it is
-    refused, because backups there would start a second history.
+    refused, because backups there would start a second history. `cluster` is the ID of
+    the cluster whose repository of apps is used.
     """
     passphrase = _normalized(credentials.passphrase)
     async with open_storage(destination, credentials, clock) as storage:
-        repositories = Repositories(storage, destination.location, passphrase, state)
+        repositories = Repositories(storage, destination.location, passphrase, state, cluster)
         if mark:
             await repositories.check_mark(mark)
         yield repositories
@@ -67,11 +74,14 @@ def _normalized(passphrase: str) -> str:
 class Repositories:
     """The repositories at one destination."""
 
-    def __init__(self, storage: Storage, location: str, passphrase: str, state: Path) -> None:
+    def __init__(
+        self, storage: Storage, location: str, passphrase: str, state: Path, cluster: str = ""
+    ) -> None:
         self._storage = storage
         self._location = location.rstrip("/")
         self._passphrase = passphrase
         self._state = state
+        self._cluster = cluster[:12]
 
     async def mark(self) -> str:
         """Return the random ID of this destination; write one if it has none."""
@@ -121,18 +131,18 @@ class Repositories:
 
     async def add_passphrase(self, old: str) -> None:
         """Make the passphrase open every repository that `old` opens."""
-        for volume in await self.volumes():
-            if not await self._repository(volume).opens():
-                earlier = self._repository(volume, _normalized(old))
+        for files in await self._all():
+            if not await self._of_files(files).opens():
+                earlier = self._of_files(files, _normalized(old))
                 if await earlier.opens():
                     await earlier.add_key(self._passphrase)
 
     async def remove_passphrase(self, old: str) -> None:
         """Delete the keys of `old` from every repository that the passphrase opens."""
-        for volume in await self.volumes() if _normalized(old) != self._passphrase else ():
-            if await self._repository(volume).opens():
+        for files in await self._all() if _normalized(old) != self._passphrase else ():
+            if await self._of_files(files).opens():
                 with suppress(WrongPassphrase):  # it has no such key
-                    await self._repository(volume, _normalized(old)).delete_own_key()
+                    await self._of_files(files, _normalized(old)).delete_own_key()
 
     async def open(self, volume: str) -> Repository:
         repository = self._repository(volume)
@@ -147,8 +157,25 @@ class Repositories:
                 await repository.create()
         return repository
 
+    def images(self) -> ImageRepository:
+        """Return the cluster's images. Their repository is created with the first one."""
+        files = RepositoryFiles(self._storage, self._cluster, APPS)
+        prefix = f"shoal-{self._cluster}-"
+        return ImageRepository(self._of_files(files), self._storage, files.folder, prefix)
+
+    async def _all(self) -> list[RepositoryFiles]:
+        """Return the repositories of volumes, and that of the cluster's apps."""
+        found = [RepositoryFiles(self._storage, volume) for volume in await self.volumes()]
+        if self._cluster:
+            apps = RepositoryFiles(self._storage, self._cluster, APPS)
+            if await apps.size(CONFIG) is not None:
+                found.append(apps)
+        return found
+
     def _repository(self, volume: str, passphrase: str = "") -> Repository:
-        files = RepositoryFiles(self._storage, volume)
+        return self._of_files(RepositoryFiles(self._storage, volume), passphrase)
+
+    def _of_files(self, files: RepositoryFiles, passphrase: str = "") -> Repository:
         location = f"{self._location}/{files.folder}"
         return Repository(files, location, passphrase or self._passphrase, self._state)
 

@@ -1,9 +1,9 @@
-"""One volume's restic repository: keys, access for nodes, retention and verification."""
+"""One restic repository: keys, access for nodes, retention and verification."""
 
 import asyncio
 import hashlib
 import hmac
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
@@ -25,7 +25,13 @@ from manager.backup.volumes.repository_files import (
 )
 from manager.backup.volumes.repository_server import Permission, RepositoryServer
 from manager.backup.volumes.repository_tunnel import Tunnel
-from shoal.common.backup.restic import Restic, ResticError, Snapshot, loopback_url
+from shoal.common.backup.restic import (
+    Restic,
+    ResticError,
+    Snapshot,
+    loopback_url,
+    tag_arguments,
+)
 from shoal.common.linux.process_memory import bulk_transfer
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.repositories import RepositoryAccess
@@ -165,6 +171,29 @@ class Repository:
             found = await restic.snapshots()
         sizes = await self._files.snapshot_sizes()
         return [replace(s, size=sizes.get(s.id[:SHORT_ID])) for s in found]
+
+    async def add_file(
+        self, name: str, content: AsyncIterable[bytes], tags: Mapping[str, str]
+    ) -> None:
+        """Save a stream as a snapshot of one file. If the stream fails, there is none."""
+        await self._remove_stale_locks()
+        async with self._restic() as restic:
+            await restic.run(
+                *("backup", "--quiet", "--host", "shoal", "--stdin", "--stdin-filename", name),
+                *tag_arguments(tags),
+                stdin=content,
+            )
+
+    @asynccontextmanager
+    async def read_file(
+        self, snapshot: Snapshot, name: str
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield the content of a file that `add_file` has saved."""
+        async with (
+            self._restic() as restic,
+            restic.output("dump", "--no-lock", "--quiet", snapshot.id, f"/{name}") as chunks,
+        ):
+            yield chunks
 
     async def record_size(self, snapshot_id: str, size: int) -> None:
         """Note the bytes that a snapshot holds; restic does so only since version 0.17."""

@@ -10,7 +10,7 @@ from shoal.common.backup.directory import PARTIAL
 from shoal.common.backup.storage import Storage
 from shoal.model.errors import InvalidArgument
 
-VOLUMES = "volumes/"
+VOLUMES, APPS = "volumes/", "apps/"
 CONFIG, DATA, INDEX, KEYS, LOCKS, SNAPSHOTS = (
     "config",
     "data",
@@ -36,11 +36,11 @@ class _Key(msgspec.Struct, frozen=True):
 class RepositoryFiles:
     """Files by restic's type and name. The config's name is empty."""
 
-    def __init__(self, storage: Storage, volume: str) -> None:
+    def __init__(self, storage: Storage, volume: str, parent: str = VOLUMES) -> None:
         if not VOLUME_NAME.fullmatch(volume):
             raise InvalidArgument(f"{volume[:256]!r} is not the name of a local volume")
         self._storage = storage
-        self.folder = f"{VOLUMES}{volume}"
+        self.folder = f"{parent}{volume}"
 
     async def sizes(self, kind: str) -> dict[str, int]:
         """Return the sizes of all files of a type, by name."""

@@ -149,6 +149,10 @@ class Restic:
         return sorted(map(_decoded, found), key=lambda snapshot: (snapshot.time, snapshot.id))
 
 
+def is_installed() -> bool:
+    return shutil.which("restic") is not None
+
+
 def _find_restic() -> str:
     if (program := shutil.which("restic")) is None:
         raise FailedPrecondition(

@@ -1,0 +1,1 @@
+"""Keeps the images that no registry has beside the scheduled backups."""

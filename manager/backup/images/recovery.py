@@ -1,0 +1,152 @@
+"""The leader's controller that brings back, from the backups, the images that no node has."""
+
+import asyncio
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+import structlog
+from msgspec.structs import replace
+
+from manager.backup.images.nodes import NodeImages
+from manager.backup.images.second_tries import second_tries
+from manager.backup.images.status import NeededImage, needed_images, stored_digests
+from manager.backup.volumes.image_repository import ImageRepository, newest_with
+from manager.backup.volumes.storages import Storages
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.common.backup.restic import Snapshot
+from shoal.common.clock import Clock, monotonic
+from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.image_backups import ImageRecoveryFailure
+from shoal.model.states import NodeState
+
+_log = structlog.get_logger(__name__)
+
+CHECK_SECONDS = 60.0
+_FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 600.0
+"""The pause doubles, because each attempt may download all images again."""
+_LOAD_SECONDS = 7200.0
+_LATE_REJECTIONS, _REJECTION_SECONDS = timedelta(minutes=5), 2.0
+"""A task that began before its image was back may still be waiting for a registry."""
+
+
+class ImageRecovery:
+    """Loads a lost image on one node; the others get it from there."""
+
+    def __init__(
+        self,
+        memory: Memory,
+        commit: Commit,
+        storages: Storages,
+        nodes: NodeImages,
+        clock: Clock,
+    ) -> None:
+        self._memory = memory
+        self._commit = commit
+        self._storages = storages
+        self._nodes = nodes
+        self._clock = clock
+        self._checked: tuple[object, ...] = ()
+        self._next_check = 0.0
+        self._fetched_at: dict[str, datetime] = {}
+        self._retry_seconds = _FIRST_RETRY_SECONDS
+
+    async def reconcile(self) -> float | None:
+        stored = stored_digests(self._memory)
+        images = [image for image in needed_images(self._memory) if image.digest in stored]
+        schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
+        ready = {node.id for node in self._memory.nodes() if node.state is NodeState.READY}
+        # A user who has repaired the destination sets the schedule again, or takes a backup.
+        inputs = (images, ready, schedule and (schedule.created_at, schedule.due_at))
+        if inputs != self._checked or self._next_check <= monotonic():
+            failures = await self._recover(images)
+            await self._record(failures)
+            pause = self._retry_seconds if failures else CHECK_SECONDS
+            self._retry_seconds = (
+                min(2 * pause, _LAST_RETRY_SECONDS) if failures else _FIRST_RETRY_SECONDS
+            )
+            self._checked, self._next_check = inputs, monotonic() + pause
+        if await self._give_second_tries():
+            return _REJECTION_SECONDS
+        return max(self._next_check - monotonic(), 0.0) if images else None
+
+    async def _give_second_tries(self) -> bool:
+        """Restart the slots that lacked a fetched image; return whether more may follow."""
+        if not self._fetched_at:
+            return False
+        if groups := list(second_tries(self._memory, self._fetched_at)):
+            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        if max(self._fetched_at.values()) + _LATE_REJECTIONS < self._clock.now():
+            self._fetched_at.clear()
+        return True
+
+    async def _recover(self, images: Sequence[NeededImage]) -> dict[str, str]:
+        """Load the images that no node has; return the errors by app."""
+        async with asyncio.TaskGroup() as group:
+            asked = [group.create_task(self._nodes.is_on_a_node(i.name)) for i in images]
+        lost = [image for image, task in zip(images, asked, strict=True) if not task.result()]
+        if not lost or (source := self._storages.scheduled()) is None:
+            return {}
+        failures: dict[str, str] = {}
+        try:
+            async with self._storages.open(source) as repositories:
+                repository = repositories.images()
+                snapshots, loaded = await repository.snapshots(), set[str]()
+                for image in lost:
+                    try:
+                        await self._fetch(repository, snapshots, image, loaded)
+                    except ClusterError as error:
+                        failures.setdefault(image.owner, str(error))
+        except ClusterError as error:
+            return {image.owner: str(error) for image in lost}
+        return failures
+
+    async def _fetch(
+        self,
+        repository: ImageRepository,
+        snapshots: Sequence[Snapshot],
+        image: NeededImage,
+        loaded: set[str],
+    ) -> None:
+        if (snapshot := newest_with(snapshots, [image.digest])) is None:
+            raise NotFound(
+                f"{repository.location} does not have {image.name}: make that folder of the"
+                " backups available on the leader"
+            )
+        if snapshot.id not in loaded:
+            loaded.add(snapshot.id)
+            try:
+                async with (
+                    asyncio.timeout(_LOAD_SECONDS),
+                    repository.archive(snapshot) as archive,
+                ):
+                    await self._nodes.load(archive)
+            except TimeoutError as error:
+                raise FailedPrecondition(f"loading {image.name} took too long") from error
+        if not await self._nodes.is_on_a_node(image.name):
+            raise FailedPrecondition(f"no node has {image.name} after its backup was loaded")
+        self._fetched_at[image.digest] = self._clock.now()
+        _log.info("image restored from the backups", image=image.name)
+
+    async def _record(self, failures: dict[str, str]) -> None:
+        before = self._memory.keyed(ImageRecoveryFailure, SCHEDULED)
+        apps, error = tuple(sorted(failures)), next(iter(failures.values()), "")
+        if (apps, error) == ((before.apps, before.error) if before else ((), "")):
+            return
+        now = self._clock.now()
+        change: Change
+        if before is None:
+            identity = ImageRecoveryFailure.id_for(SCHEDULED)
+            change = Create(
+                ImageRecoveryFailure(
+                    id=identity, created_at=now, updated_at=now, apps=apps, error=error
+                )
+            )
+        elif failures:
+            change = Update(replace(before, updated_at=now, apps=apps, error=error))
+        else:
+            change = Delete(before)
+        outcome = await self._commit.commit([Group((change,), "image recovery")])
+        await self._memory.wait_for(outcome.revision)

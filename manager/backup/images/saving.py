@@ -1,0 +1,207 @@
+"""Stores the images that no registry has, before each scheduled backup of the cluster."""
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import aclosing, suppress
+from datetime import timedelta
+
+import structlog
+from msgspec.structs import replace
+
+from manager.backup.images.nodes import NodeImages
+from manager.backup.images.status import (
+    NeededImage,
+    by_app,
+    needed_images,
+    owners_of,
+    without_copy,
+)
+from manager.backup.volumes.image_repository import ImageRepository, digests_in, newest_with
+from manager.backup.volumes.storages import Storages
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from shoal.common.backup.restic import Snapshot, is_installed
+from shoal.common.clock import Clock
+from shoal.model.backup import SCHEDULED
+from shoal.model.changes import Create, Group, Update
+from shoal.model.errors import ClusterError, Conflict
+from shoal.model.image_backups import ImageBackup
+
+_log = structlog.get_logger(__name__)
+
+LONGEST = timedelta(hours=2)
+"""How long images may delay the cluster's backup."""
+_RETRY = timedelta(minutes=5)
+_PASSES = 3
+"""How often a backup starts again because an app was deployed meanwhile."""
+
+
+class ImageBackups:
+    """Implements `manager.backup.scheduled_backups.Images`."""
+
+    def __init__(
+        self,
+        memory: Memory,
+        commit: Commit,
+        storages: Storages,
+        nodes: NodeImages,
+        clock: Clock,
+    ) -> None:
+        self._memory = memory
+        self._commit = commit
+        self._storages = storages
+        self._nodes = nodes
+        self._clock = clock
+        self._unwritten: ImageBackup | None = None
+
+    def seconds_until_retry(self) -> float | None:
+        record = self._record()
+        if not record.error:
+            return None
+        return (record.updated_at + _RETRY - self._clock.now()).total_seconds()
+
+    async def store(self) -> bool:
+        result = self._record()
+        try:
+            async with asyncio.timeout(LONGEST.total_seconds()):
+                for _ in range(_PASSES):
+                    needed = needed_images(self._memory)
+                    result = await self._stored(needed)
+                    if needed == needed_images(self._memory):
+                        break
+        except TimeoutError:
+            hours = LONGEST // timedelta(hours=1)
+            result = replace(result, error=f"the upload took over {hours} hours")
+        if result.error:
+            _log.warning("images not backed up", reason=result.error)
+        result, before = replace(result, busy_until=None), self._record()
+        if result.error or _content(result) != _content(before):
+            self._unwritten = result
+        with suppress(ClusterError):  # a full store must not prevent the cluster's backup
+            await self.write_result()
+        return not result.error
+
+    async def write_result(self) -> None:
+        if self._unwritten is not None:
+            await self._write(self._unwritten)
+            self._unwritten = None
+
+    async def expire(self) -> None:
+        source = self._storages.scheduled()
+        if source is None or self._memory.keyed(ImageBackup, SCHEDULED) is None:
+            return
+        try:
+            async with self._storages.open(source) as repositories:
+                await repositories.images().expire()
+        except ClusterError as error:  # as for old backups, which may have an object lock
+            _log.warning("old images not deleted from the backups", reason=str(error))
+
+    async def _stored(self, needed: Sequence[NeededImage]) -> ImageBackup:
+        """Store what is missing, and return the new record."""
+        before, errors = self._record(), list[str]()
+        own, absent = await self._classified(needed, errors)
+        # An image that no node has is from a registry, unless something says otherwise.
+        wanted = {image.digest for image in (*own, *without_copy(self._memory, absent))}
+        stored = set(before.stored) & {image.digest for image in (*own, *absent)}
+        wanted |= stored
+        source, lacks_restic = self._storages.scheduled(), bool(wanted) and not is_installed()
+        if source is not None and (wanted or before.stored) and is_installed():
+            try:
+                async with self._storages.open(source) as repositories:
+                    stored = await self._complete(repositories.images(), own, absent, errors)
+            except ClusterError as error:
+                errors.append(str(error))
+            if not errors and (lost := owners_of(absent, wanted - stored)):
+                errors.append(
+                    f"no running node and no backup has an image of {', '.join(lost)}:"
+                    " start the node that has it, or deploy again"
+                )
+        return replace(
+            before,
+            stored=tuple(sorted(stored)),
+            unsaved=tuple(sorted(wanted - stored)),
+            error="; ".join(errors[:3]),
+            lacks_restic=lacks_restic,
+        )
+
+    async def _classified(
+        self, needed: Sequence[NeededImage], errors: list[str]
+    ) -> tuple[list[NeededImage], list[NeededImage]]:
+        """Return the images that were made in the cluster, and those that no node offers."""
+        answers: dict[str, bool | None] = {}
+        for image in {image.digest: image for image in needed}.values():
+            try:
+                answers[image.digest] = await self._nodes.is_made_here(image.name)
+            except ClusterError as error:
+                answers[image.digest] = None
+                errors.append(f"{image.owner}: {error}")
+        return (
+            [image for image in needed if answers[image.digest]],
+            [image for image in needed if answers[image.digest] is None],
+        )
+
+    async def _complete(
+        self,
+        repository: ImageRepository,
+        own: Sequence[NeededImage],
+        absent: Sequence[NeededImage],
+        errors: list[str],
+    ) -> set[str]:
+        """Give each app a snapshot with its images; return the digests that are stored."""
+        snapshots = await repository.snapshots()
+        apps = by_app(own)
+        if missing := [app for app in apps if not _of_app(snapshots, app, apps[app])]:
+            with suppress(ClusterError):
+                await self._write(
+                    replace(self._record(), busy_until=self._clock.now() + LONGEST)
+                )
+            for app in missing:
+                await self._add(repository, app, apps[app], errors)
+            snapshots = await repository.snapshots()
+        used = [found for app in apps if (found := _of_app(snapshots, app, apps[app]))]
+        digests = {image.digest for image in (*own, *absent)}
+        others = digests.difference(*map(digests_in, used))
+        used += [found for digest in others if (found := newest_with(snapshots, [digest]))]
+        await repository.note_needed({snapshot.id for snapshot in used}, self._clock.now())
+        return digests & {digest for snapshot in used for digest in digests_in(snapshot)}
+
+    async def _add(
+        self,
+        repository: ImageRepository,
+        app: str,
+        images: Sequence[NeededImage],
+        errors: list[str],
+    ) -> None:
+        names = list({image.digest: image.name for image in images}.values())
+        try:
+            async with aclosing(self._nodes.archive(names)) as archive:
+                await repository.add(app, names, archive)
+        except ClusterError as error:
+            errors.append(f"{app or 'services without an app'}: {error}")
+        else:
+            _log.info("images backed up", app=app, images=len(names))
+
+    def _record(self) -> ImageBackup:
+        return self._memory.keyed(ImageBackup, SCHEDULED) or ImageBackup(
+            id=ImageBackup.id_for(SCHEDULED)
+        )
+
+    async def _write(self, record: ImageBackup) -> None:
+        before = self._memory.keyed(ImageBackup, SCHEDULED)
+        record = replace(record, updated_at=self._clock.now())
+        change = Update(replace(record, guard=before.guard)) if before else Create(record)
+        outcome = await self._commit.commit([Group((change,), "images backed up")])
+        await self._memory.wait_for(outcome.revision)
+        if outcome.conflicts:
+            raise Conflict("the record of the images' backup has changed meanwhile")
+
+
+def _of_app(
+    snapshots: Sequence[Snapshot], app: str, images: Sequence[NeededImage]
+) -> Snapshot | None:
+    own = [snapshot for snapshot in snapshots if snapshot.tags.get("app") == app]
+    return newest_with(own, {image.digest for image in images})
+
+
+def _content(record: ImageBackup) -> tuple[object, ...]:
+    return record.stored, record.unsaved, record.error, record.lacks_restic, record.busy_until

@@ -1,0 +1,109 @@
+"""Which images the apps need, and whether the backups have them. Pure."""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+
+from msgspec import Struct
+
+from manager.view import View
+from shoal.model.apps.names import built_image_name
+from shoal.model.apps.project_binds import is_data_image, is_uploaded
+from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.backup import SCHEDULED, BackupSchedule, ImageBackupStatus
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.image_reference import parse_reference
+from shoal.model.image_backups import ImageBackup
+from shoal.model.service_images import image_names
+from shoal.model.spec.service import ServiceSpec
+
+
+class NeededImage(Struct, frozen=True, kw_only=True):
+    """An image that a service names by digest.
+
+    Attributes:
+        app: empty for a service that belongs to none.
+        owner: the app, or else the service, for messages.
+        is_from_deploy: its name shows that `shoal deploy` has built or uploaded it.
+    """
+
+    name: str
+    digest: str
+    app: str
+    owner: str
+    is_from_deploy: bool
+
+
+def needed_images(view: View) -> list[NeededImage]:
+    """Return the images of all services, and of the last version of their apps."""
+    specs = [service.spec for service in view.services()]
+    for app in {app_of(spec.labels) for spec in specs} - {""}:
+        versions = view.all_keyed(AppVersion, app)
+        if (last := max(versions, key=lambda each: each.number, default=None)) is not None:
+            specs += last.services.values()
+    found = {(image.owner, image.digest): image for spec in specs for image in _images_of(spec)}
+    return [found[key] for key in sorted(found)]
+
+
+def _images_of(spec: ServiceSpec) -> Iterator[NeededImage]:
+    app = app_of(spec.labels)
+    for name in image_names(spec):
+        # Nodes delete a data image once its volume is filled, unless the service is global.
+        if "@sha256:" not in name or (is_data_image(name) and spec.mode.global_ is None):
+            continue
+        try:
+            repository = parse_reference(name).familiar_name
+        except InvalidArgument:  # no node can have it
+            continue
+        is_built = bool(app) and repository == built_image_name(app, short_name(spec))
+        yield NeededImage(
+            name=name,
+            digest=name.partition("@")[2],
+            app=app,
+            owner=app or spec.name,
+            is_from_deploy=is_built or is_uploaded(name),
+        )
+
+
+def by_app(images: Iterable[NeededImage]) -> dict[str, list[NeededImage]]:
+    grouped = defaultdict[str, list[NeededImage]](list)
+    for image in images:
+        grouped[image.app].append(image)
+    return dict(grouped)
+
+
+def owners_of(images: Iterable[NeededImage], digests: Collection[str]) -> tuple[str, ...]:
+    return tuple(sorted({image.owner for image in images if image.digest in digests}))
+
+
+def image_status(view: View) -> ImageBackupStatus | None:
+    """Return the result of the last scheduled backup; None if it had no such images."""
+    record = view.keyed(ImageBackup, SCHEDULED)
+    if record is None or view.keyed(BackupSchedule, SCHEDULED) is None:
+        return None
+    if not (record.stored or record.unsaved or record.error):
+        return None
+    needed = needed_images(view)
+    return ImageBackupStatus(
+        stored=len(record.stored),
+        unsaved_apps=owners_of(needed, set(record.unsaved)),
+        lacks_restic=record.lacks_restic,
+        error=record.error,
+    )
+
+
+def stored_digests(view: View) -> frozenset[str]:
+    """Return the images that the schedule's destination is known to have."""
+    record = view.keyed(ImageBackup, SCHEDULED)
+    has_schedule = view.keyed(BackupSchedule, SCHEDULED) is not None
+    return frozenset(record.stored if record is not None and has_schedule else ())
+
+
+def without_copy(view: View, images: Iterable[NeededImage]) -> list[NeededImage]:
+    """Return the images that neither the backups nor, as far as is known, a registry has."""
+    record, stored = view.keyed(ImageBackup, SCHEDULED), stored_digests(view)
+    made_here = {*record.stored, *record.unsaved} if record is not None else set()
+    return [
+        image
+        for image in images
+        if image.digest not in stored and (image.is_from_deploy or image.digest in made_here)
+    ]

@@ -1,0 +1,106 @@
+"""The images in a cluster's repository of apps, and which backups need them.
+
+A snapshot has one app's images. A note `needs/TIME` lists the snapshots that the cluster's
+backups need from that time until the next note. The notes are at the destination, not in the
+store, because a restored store knows nothing of the backups after its own.
+"""
+
+import re
+from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager, aclosing
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+
+from manager.backup.volumes.repository import Repository
+from shoal.common.backup.restic import Snapshot
+from shoal.common.backup.storage import Storage
+
+_FILE = "images.tar"
+_KIND = "images"
+_TIME = r"\d{8}T\d{6}Z"
+_TIME_FORMAT = "%Y%m%dT%H%M%SZ"
+
+
+def digests_in(snapshot: Snapshot) -> set[str]:
+    """Return a snapshot's images: each is a tag `DIGEST=NAME`."""
+    return {tag for tag in snapshot.tags if tag.startswith("sha256:")}
+
+
+def newest_with(snapshots: Sequence[Snapshot], digests: Collection[str]) -> Snapshot | None:
+    return next((s for s in reversed(snapshots) if digests_in(s).issuperset(digests)), None)
+
+
+def notes_in_use(notes: Iterable[str], backups: Collection[str]) -> set[str]:
+    """Return the last note, and those that were valid at the time of a backup."""
+    ordered = sorted(notes)
+    return {*ordered[-1:]} | {
+        note
+        for note, following in pairwise(ordered)
+        if any(note <= time < following for time in backups)
+    }
+
+
+class ImageRepository:
+    """The images of one cluster. `backup_prefix` begins the names of its backup files."""
+
+    def __init__(
+        self, repository: Repository, storage: Storage, folder: str, backup_prefix: str
+    ) -> None:
+        self._repository = repository
+        self._storage = storage
+        self._notes = f"{folder}/needs/"
+        self._backup_prefix = backup_prefix
+        self.location = repository.location
+
+    async def snapshots(self) -> list[Snapshot]:
+        """Return the snapshots of images, the oldest first."""
+        if not await self._repository.exists():
+            return []
+        return [s for s in await self._repository.snapshots() if s.tags.get("kind") == _KIND]
+
+    async def add(self, app: str, names: Iterable[str], archive: AsyncIterable[bytes]) -> None:
+        if not await self._repository.exists():
+            await self._repository.create()
+        images = {digest: name for name, _, digest in (n.partition("@") for n in names)}
+        await self._repository.add_file(_FILE, archive, {"kind": _KIND, "app": app, **images})
+
+    def archive(self, snapshot: Snapshot) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
+        return self._repository.read_file(snapshot, _FILE)
+
+    async def note_needed(self, snapshots: Collection[str], now: datetime) -> None:
+        """Record which snapshots the cluster's backups need from now on."""
+        last = max(await self._note_times(), default="")
+        if set(snapshots) == (await self._read_note(last) if last else set()):
+            return
+        if last:  # the clock may have been set back
+            before = datetime.strptime(last, _TIME_FORMAT).replace(tzinfo=UTC)
+            now = max(now, before + timedelta(seconds=1))
+
+        async def content() -> AsyncIterator[bytes]:
+            yield "".join(f"{snapshot}\n" for snapshot in sorted(snapshots)).encode()
+
+        await self._storage.write(f"{self._notes}{now:{_TIME_FORMAT}}", content())
+
+    async def expire(self) -> None:
+        """Delete the snapshots that only deleted backups have needed."""
+        if len(notes := await self._note_times()) <= 1:
+            return
+        name = re.compile(rf"{re.escape(self._backup_prefix)}({_TIME})\.backup")
+        files = map(name.fullmatch, await self._storage.names(self._backup_prefix))
+        kept = notes_in_use(notes, [found[1] for found in files if found])
+        if not (ended := set(notes) - kept):
+            return
+        needed = {snapshot for note in kept for snapshot in await self._read_note(note)}
+        await self._repository.forget(s for s in await self.snapshots() if s.id not in needed)
+        await self._repository.prune()
+        for note in ended:  # last, so that an interrupted cleanup is repeated
+            await self._storage.delete(f"{self._notes}{note}")
+
+    async def _note_times(self) -> list[str]:
+        names = (path.rpartition("/")[2] for path in await self._storage.sizes(self._notes))
+        return [name for name in names if re.fullmatch(_TIME, name)]
+
+    async def _read_note(self, time: str) -> set[str]:
+        async with aclosing(self._storage.read(f"{self._notes}{time}")) as chunks:
+            content = b"".join([chunk async for chunk in chunks])
+        return set(content.decode(errors="replace").split())
