@@ -48,6 +48,7 @@ from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.backup import BackupSchedule
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
+from shoal.model.image_backups import ImageBackup
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
@@ -79,6 +80,31 @@ def _renewal_info(m: ManagerParts, c: Context) -> Reconcile:
     from manager.ingress.certificates.renewal_info import RenewalInfoPoller
 
     return RenewalInfoPoller(m.memory, c.commit, m.sealer, m.clock).reconcile
+
+
+def _has_backup_schedule(view: View) -> bool:
+    return bool(view.all_keyed(BackupSchedule))
+
+
+def _backups(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.backup.images.saving import ImageBackups
+    from manager.backup.volumes.storages import Storages
+    from manager.images.transfer import ImageTransfer
+
+    storages = Storages(m.memory, m.sealer, m.env.open_volume_backups)
+    nodes = ImageTransfer(m.image_hosts, m.env.agents)
+    images = ImageBackups(m.memory, c.commit, storages, nodes, m.clock)
+    return ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock, images).reconcile
+
+
+def _image_recovery(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.backup.images.recovery import ImageRecovery
+    from manager.backup.volumes.storages import Storages
+    from manager.images.transfer import ImageTransfer
+
+    storages = Storages(m.memory, m.sealer, m.env.open_volume_backups)
+    nodes = ImageTransfer(m.image_hosts, m.env.agents)
+    return ImageRecovery(m.memory, c.commit, storages, nodes, m.clock).reconcile
 
 
 def _has_volume_backups(view: View) -> bool:
@@ -258,8 +284,19 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "backups",
         Scope.LEADER,
-        lambda m, c: ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock).reconcile,
+        _backups,
         woken_by=(BackupSchedule, Cluster),
+        needed_if=_has_backup_schedule,
+        imports=("manager.backup.images.saving", "manager.images.transfer"),
+    ),
+    Controller(
+        "image recovery",
+        Scope.LEADER,
+        _image_recovery,
+        woken_by=(BackupSchedule, ImageBackup, Node, Service),
+        batch_seconds=0.5,
+        needed_if=lambda view: bool(view.all_keyed(ImageBackup)),
+        imports=("manager.backup.images.recovery", "manager.images.transfer"),
     ),
     Controller(
         "volume backups",

@@ -41,6 +41,7 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.canary.records import Canary
+from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -179,6 +180,8 @@ KINDS = (
     Kind(BackupSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(OldPassphrases, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
+    Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(ImageRecoveryFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeHold, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
     Kind(IngressSettings, Owner.CLUSTER, Lifetime.CUSTOM),

@@ -38,6 +38,7 @@ from shoal.model.backup import LastBackup
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import (
@@ -113,6 +114,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | DeployerSidecar()
                 | AppImages()
                 | PrivateRouteNames()
+                | ImageBackup()
+                | ImageRecoveryFailure()
             ):
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():

@@ -3,7 +3,14 @@
 from collections import defaultdict
 from collections.abc import Container, Iterable, Sequence
 
-from manager.monitoring.problems import cluster, hosts, ingress, volume_backups, volumes
+from manager.monitoring.problems import (
+    cluster,
+    hosts,
+    image_backups,
+    ingress,
+    volume_backups,
+    volumes,
+)
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
@@ -74,6 +81,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.backup_problems(view, facts),
         *volume_backups.backup_risks(view, facts),
         *failed_restores(view),
+        *image_backups.image_backup_problems(view),
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, broken),
         *unserved_domains(view),

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import msgspec
 
-from shoal.cli.backup import files, places, schedule_change, volume_schedule
+from shoal.cli.backup import files, image_status, places, schedule_change, volume_schedule
 from shoal.cli.backup.restore import describe
 from shoal.cli.backup.volume_status import check_volumes, failing, print_status
 from shoal.cli.client.api import Client
@@ -196,7 +196,8 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
     if not arguments.json:
         return _print(status, volumes)
     print(msgspec.json.encode(msgspec.to_builtins(status) | {"Volumes": volumes}).decode())
-    return 1 if status.overdue or (volumes and failing(volumes.volumes)) else 0
+    has_failed = status.overdue or (status.images and status.images.error)
+    return 1 if has_failed or (volumes and failing(volumes.volumes)) else 0
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
@@ -216,9 +217,11 @@ def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
     else:
         where = status.last_location or "by hand"
         print(f"Last:     {status.last_at:%Y-%m-%d %H:%M:%S} UTC, {where}")
+    image_status.print_images(status.images)
     if volumes is not None:
         print_status(volumes)
     if status.overdue:
         raise FailedPrecondition(status.overdue)
+    image_status.check_images(status.images)
     check_volumes(volumes.volumes if volumes is not None else ())
     return 0
