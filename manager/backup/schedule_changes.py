@@ -14,6 +14,7 @@ from shoal.model.backup import ScheduleRequest
 from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrase
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.image_backups import ImageBackup
 from shoal.model.volume_backups import VolumeSchedule
 
 
@@ -43,7 +44,7 @@ class ScheduleChanges:
     async def set(self, request: ScheduleRequest) -> None:
         """Store a schedule. The passphrase that it replaces still opens what it did."""
         view, new = self._view, _source(request)
-        if view.all_keyed(VolumeSchedule):
+        if view.all_keyed(VolumeSchedule) or view.all_keyed(ImageBackup):
             await self._storages.add_passphrase(new)
 
         def decide() -> Group:

@@ -16,9 +16,17 @@ from manager.backup.volumes.storages import Storages
 from shoal.cli.backup import command, schedule_change
 from shoal.cli.client.api import UnknownRoute
 from shoal.model.api.schedule_changes import ScheduleChange
-from shoal.model.backup import Credentials, Destination, ScheduleRequest, ScheduleSpec
+from shoal.model.backup import (
+    SCHEDULED,
+    Credentials,
+    Destination,
+    ScheduleRequest,
+    ScheduleSpec,
+)
 from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrases
+from shoal.model.changes import Create
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from shoal.model.image_backups import ImageBackup
 from tests.unit.manager.backup.backed_up_apps import DESTINATION, app_with, simulated
 
 PROBLEM = "backup/passphrase"
@@ -202,3 +210,12 @@ async def test_older_manager_gets_the_whole_schedule_after_a_warning(apps) -> No
     assert schedule_of(apps.memory).cluster.spec.cron == "@daily"
     with pytest.raises(FailedPrecondition, match="give WHEN, --to and the passphrase"):
         await cluster.schedule("@weekly")
+
+
+@simulated
+async def test_new_passphrase_opens_the_images_of_a_schedule_without_volumes(apps) -> None:
+    cluster = Cluster(apps)
+    await cluster.schedule("@daily", "--to=/backups", passphrase="secret")
+    await apps.manager.write(Create(ImageBackup(id=ImageBackup.id_for(SCHEDULED))))
+    await cluster.schedule("@daily", "--to=/backups", passphrase="new")
+    assert cluster.keys == {"secret", "new"}
