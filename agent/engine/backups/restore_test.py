@@ -5,7 +5,7 @@ import os
 import random
 import re
 import shutil
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -27,9 +27,7 @@ from agent.engine.volume_replacement import staging_directory
 from agent.images.store import ImageStore
 from agent.volumes.backups import restored_files
 from agent.volumes.backups.content_checks import CHECKS
-from agent.volumes.backups.databases import redis
 from agent.volumes.backups.databases.detection import DATABASES, DataDirectory, data_directories
-from agent.volumes.image_content import is_empty
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.model.errors import (
@@ -119,7 +117,7 @@ class RestoreTest:
             job = replace(job, loader=await self._isolated(job.loader))
         await restore(job, restic, directory, self._report)
         self._started, files = None, directory / FILES_DIRECTORY
-        found = await asyncio.to_thread(_databases, files)
+        found = [d for d in await asyncio.to_thread(data_directories, files) if d.has_files]
         self._report("checking the files")
         checked = [await restored_files.check_files(files)]
         for database in found:
@@ -170,7 +168,7 @@ class RestoreTest:
             text = database.script(CHECKS[found.format])
             script = Script(self._engine.execs, container, title, text, env)
             try:
-                await script.write(_no_input())
+                await script.run()
             except FailedPrecondition as error:
                 if job.format is not found.format and _NO_ACCESS.search(str(error)):
                     raise Unavailable(f"Shoal cannot sign in to the server: {error}") from error
@@ -182,12 +180,6 @@ class RestoreTest:
                     f" data in {printable(os.path.join(loader.path, found.path))}"
                 )
         return f"{database.name} started, with {', '.join(script.warnings)}"
-
-
-async def _no_input() -> AsyncIterator[bytes]:
-    nothing: tuple[bytes, ...] = ()
-    for chunk in nothing:
-        yield chunk
 
 
 async def _check_room(directory: Path, needed: int) -> None:
@@ -205,16 +197,6 @@ async def _check_room(directory: Path, needed: int) -> None:
 def _available_memory() -> int:
     lines = Path("/proc/meminfo").read_text().splitlines()
     return next(int(line.split()[1]) << 10 for line in lines if line.startswith("MemAvailable"))
-
-
-def _databases(files: Path) -> list[DataDirectory]:
-    """Return the databases in a volume. An empty directory is not Redis's here."""
-    return [
-        found
-        for found in ([] if is_empty(files) else data_directories(files))
-        if found.format is not DumpFormat.REDIS
-        or any(map(redis.OWN_FILES.fullmatch, os.listdir(files / found.path)))
-    ]
 
 
 def _identities(directory: Path) -> set[tuple[int, int]]:
