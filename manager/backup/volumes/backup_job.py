@@ -13,7 +13,7 @@ from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.repository import Repository, RepositoryDamaged
 from manager.backup.volumes.repository_retention import REQUESTED, expired
-from manager.backup.volumes.restore_test_state import distrust
+from manager.backup.volumes.restore_test_state import failed_test
 from manager.backup.volumes.status import (
     Schedule,
     due_at,
@@ -235,7 +235,7 @@ class BackupJob:
         record, now = self._record, self._now()
         if record.damage or record.unverified_since:  # an old backup may be the only intact one
             return
-        if self._is_being_tested() or self._is_distrusted():
+        if self._is_being_tested() or self._has_failed_test():
             return
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
@@ -244,11 +244,11 @@ class BackupJob:
             await repository.prune()
             await self._store(pruned_at=now)
 
-    def _is_distrusted(self) -> bool:
-        """Whether the last backup of any copy in the repository may not restore."""
+    def _has_failed_test(self) -> bool:
+        """Whether any copy has. A mere doubt may last for good, and fill the storage."""
         view = self._tools.memory
         return any(
-            distrust(view, volume, last)
+            failed_test(view, volume, last)
             for volume in all_volumes(view)
             if volume.name == self._volume.name and (last := last_backup(view, volume))
         )

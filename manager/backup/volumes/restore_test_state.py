@@ -69,18 +69,21 @@ def next_test_at(
 
 def distrust(view: View, volume: AppVolume, last: FinishedBackup) -> str:
     """Return why the volume's last backup may not restore its data; empty without a sign."""
-    reasons = []
     doubt = view.keyed(BackupDoubt, volume.key)
-    if doubt is not None and doubt.backup_at == last.at:
-        reasons.append(doubt.reason)
+    reason = doubt.reason if doubt is not None and doubt.backup_at == last.at else ""
+    return "; ".join(filter(None, (reason, failed_test(view, volume, last))))
+
+
+def failed_test(view: View, volume: AppVolume, last: FinishedBackup) -> str:
+    """Return the error of the volume's last restore test, with advice; empty without one."""
     record = results_of(view, volume, last)
-    if record is not None and record.failure and not is_turned_off(view, volume):
-        reasons.append(
-            f"the backup of {utc_text(record.backup_at or last.at)} failed its restore test:"
-            f" {record.failure}. Remove the cause, back up, and run"
-            f" `{app_command('test-restore', volume.app)}`"
-        )
-    return "; ".join(reasons)
+    if record is None or not record.failure or is_turned_off(view, volume):
+        return ""
+    return (
+        f"the backup of {utc_text(record.backup_at or last.at)} failed its restore test:"
+        f" {record.failure}. Remove the cause, back up, and run"
+        f" `{app_command('test-restore', volume.app)}`"
+    )
 
 
 def restore_test_status(

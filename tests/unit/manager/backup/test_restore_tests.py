@@ -37,9 +37,9 @@ async def run_test(apps):
     return status(apps).restore_test
 
 
-async def scheduled(apps, **selection) -> None:
+async def scheduled(apps, cron="@yearly", **selection) -> None:
     await apps.deploy(app_with("data"))
-    await apps.schedule(cron="@yearly", **selection)
+    await apps.schedule(cron=cron, **selection)
 
 
 @simulated
@@ -50,7 +50,6 @@ async def test_backup_with_doubts_is_an_alert_until_one_has_none(apps) -> None:
     assert (status(apps).state, status(apps).message) == ("damaged", *apps.disks.doubts)
     assert "running PostgreSQL" in apps.problems()["backup/app/shop"].reason
     assert alerted(apps) == ["backup-failed"]
-    assert len(apps.storage.repositories["shop_data"].saved) == 2
     assert (await run_test(apps)).result == "passed"
     assert status(apps).state == "damaged"
 
@@ -93,7 +92,7 @@ async def test_backup_is_tested_again_after_a_week(apps) -> None:
 
 @simulated
 async def test_failed_test_is_an_alert_and_keeps_old_backups_until_one_passes(apps) -> None:
-    await scheduled(apps, retention=ONLY_THE_LAST)
+    await scheduled(apps, "@hourly", retention=ONLY_THE_LAST)
     apps.disks.tested = FAILED
     assert (await run_test(apps)).result == "failed"
     assert "ERROR: no such function" in apps.problems()["backup/app/shop"].reason
@@ -102,15 +101,15 @@ async def test_failed_test_is_an_alert_and_keeps_old_backups_until_one_passes(ap
     apps.disks.tested = Unavailable("the storage does not answer")
     test = await run_test(apps)
     assert (test.result, test.message) == ("untested", "the storage does not answer")
-    await apps.back_up()
+    await asyncio.sleep(3 * HOUR)
     assert status(apps).state == "damaged"
-    assert len(apps.storage.repositories["shop_data"].saved) == 2
+    assert len(apps.storage.repositories["shop_data"].saved) == 4
 
     apps.disks.tested = PASSED
     await run_test(apps)
-    await apps.back_up()
+    await asyncio.sleep(HOUR)
     assert status(apps).state == "ok"
-    assert len(apps.storage.repositories["shop_data"].saved) == 1
+    assert len(apps.storage.repositories["shop_data"].saved) == 2  # and the first
 
 
 @simulated
@@ -187,3 +186,12 @@ async def test_request_without_a_schedule_or_for_an_unknown_volume_is_refused(ap
     await apps.schedule()
     with pytest.raises(NotFound, match="no volume 'other'"):
         await request(apps, "other")
+
+
+@simulated
+async def test_lasting_doubt_does_not_fill_the_storage(apps) -> None:
+    apps.disks.doubts = ("the tables of MyISAM were not locked",)
+    await scheduled(apps, "@hourly", retention=ONLY_THE_LAST)
+    await asyncio.sleep(3 * HOUR)
+    assert status(apps).state == "damaged"
+    assert len(apps.storage.repositories["shop_data"].saved) == 2
