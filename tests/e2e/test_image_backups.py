@@ -20,7 +20,7 @@ CMD ["/bin/busybox", "httpd", "-f", "-p", "80", "-h", "/www"]
 COMPOSE = """name: shop
 services:
   web: {build: ., init: true, ports: ["8080:80"], volumes: ["./www:/www:ro"]}
-  once: {build: ., init: true, restart: "no"}
+  once: {build: ., init: true, restart: "no", volumes: ["./www:/www:ro"]}
 """
 
 

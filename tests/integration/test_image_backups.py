@@ -30,11 +30,13 @@ from manager.images.hosts import Copy
 from manager.images.transfer import ImageTransfer
 from manager.monitoring.problems.image_backups import image_backup_problems
 from manager.store.commit import Commit
+from shoal.common.clock import SystemClock
 from shoal.common.random_values import SystemIds
 from shoal.model.backup import Credentials, Destination, ScheduleRequest, ScheduleSpec
 from shoal.model.changes import Create, Update
 from shoal.model.stack_labels import APP_LABEL
 from tests.builders import at, make_node, make_service, make_spec
+from tests.integration.s3_server import KEYS, PREFIX, s3_server
 from tests.tools import tool
 from tests.unit.manager.api.manager_api import CLUSTER, Manager, running_manager
 
@@ -123,11 +125,11 @@ class Cluster:
             source.destination, source.credentials, self.work, self.clock, mark, cluster=cluster
         )
 
-    async def schedule(self, passphrase: str = "open sesame") -> None:
-        place = Destination(location=str(self.place))
+    async def schedule(self, place: Destination | None = None) -> None:
+        place = place or Destination(location=str(self.place))
         request = ScheduleRequest(
             spec=ScheduleSpec(cron="@yearly", destination=place, keep=2),
-            credentials=Credentials(passphrase=passphrase),
+            credentials=replace(KEYS, passphrase="open sesame"),
         )
         group = set_schedule(self.memory, request, self.manager.sealer, self.clock.now())
         await self.manager.write(*group.changes)
@@ -292,3 +294,20 @@ async def test_new_passphrase_reaches_only_this_clusters_images(tmp_path: Path) 
         async with cluster.open(old) as repositories:
             with pytest.raises(WrongPassphrase):
                 await repositories.images().snapshots()
+
+
+@pytest.mark.release
+async def test_images_are_stored_expired_and_fetched_in_s3(tmp_path: Path) -> None:
+    (tmp_path / "s3").mkdir()
+    with s3_server(tmp_path / "s3") as destination:
+        async with running(tmp_path) as cluster:
+            cluster.clock.time = SystemClock().now()  # requests are signed with it
+            cluster.place = tmp_path / "s3/bucket" / PREFIX
+            await cluster.schedule(destination)
+            for layer in (b"one", b"two", b"two"):
+                await cluster.deploy(digest := cluster.node.build(layer))
+                assert not (await cluster.back_up()).error
+            assert cluster.count("apps/*/snapshots/*") == 1
+            cluster.node.blobs.clear()
+            await cluster.recover()
+            assert digest in cluster.node.blobs
