@@ -128,13 +128,13 @@ async def test_mariadb_gets_back_a_folder_in_its_data_directory(bench: Bench):  
     bench.create("maria", "/var/lib/mysql", *env, images.MARIADB)
     ask = "mariadb -h127.0.0.1 -uapp -N shop -e"
     bench.inside("maria", f"{ask} 'CREATE TABLE notes SELECT 7 AS id'")
-    bench.inside("maria", "cd /var/lib/mysql; mkdir .exports; echo 1 >.exports/a.csv")
+    bench.inside("maria", "cd /var/lib/mysql; mkdir exports; echo 1 >exports/a.csv")
 
     saved = await bench.back_up("maria")
     await bench.restore(saved, "maria")
 
     assert saved.content.format is DumpFormat.MYSQL
     assert saved.size < 8 << 20  # none of InnoDB's files
-    shown = f"{ask} 'SELECT id FROM notes'; cat /var/lib/mysql/.exports/a.csv"
+    shown = f"{ask} 'SELECT id FROM notes'; cat /var/lib/mysql/exports/a.csv"
     assert bench.inside("maria", shown).split() == ["7", "1"]
     bench.inside("maria", "mariadb --defaults-extra-file=/var/lib/mysql/.health.cnf -e 'DO 1'")
