@@ -5,11 +5,9 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.files.uses import UseFinder
 from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes, read_history
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import SECRET, SettingKey, read_settings
+from manager.apps.records.settings import SECRET, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import mark_of, values_in
 from manager.apps.specs.health import found_no_node, last_crashed_spec, was_rolled_back
@@ -93,6 +91,8 @@ def with_failed_values(
     """Mark the stored values that alone separate these failed specs from the working ones."""
     if not specs:
         return history
+    from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
+
     entries = read_settings(view, sealer, history.app).entries
     sources, marks = SourceHistory(view, sealer, history), set(history.ledger.failed_values)
     finder = UseFinder()
@@ -101,21 +101,16 @@ def with_failed_values(
         if working is None or history.release_number(working) != history.release_number(spec):
             continue
         bad, good = sources.of(spec), sources.of(working)
+        # A source has the values of all of its project's services.
+        used = {*finder.of(bad, spec).names, *finder.of(good, working).names}
+        used |= {*bad.applied.named_values, *good.applied.named_values}
         for key, entry in entries.items():
             pairs = zip(values_in(key, spec, bad), values_in(key, working, good), strict=True)
             if any(new != old and new in (entry.current, None) for new, old in pairs) and (
-                _reaches(finder, key, spec, bad) or _reaches(finder, key, working, good)
+                key.kind == SECRET or key.name in used
             ):
                 marks.add(mark_of(key, entry.current))
     return history.with_ledger(failed_values=tuple(sorted(marks)))
-
-
-def _reaches(
-    finder: UseFinder, key: SettingKey, spec: ServiceSpec, source: ServiceSource
-) -> bool:
-    """A source has the values of all of its project's services."""
-    is_own = key.kind == SECRET or key.name in source.applied.named_values
-    return is_own or key.name in finder.of(source, spec).names
 
 
 def first_run_failures(
