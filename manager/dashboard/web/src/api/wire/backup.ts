@@ -8,6 +8,7 @@ export interface BackupStatus {
   LastLocation: string;
   Error: string;
   Overdue: string;
+  Images: ImageBackupStatus | null;
 }
 
 export interface ScheduleSpec {
@@ -21,4 +22,11 @@ export interface Destination {
   Endpoint?: string;
   Region?: string;
   CA?: string;
+}
+
+export interface ImageBackupStatus {
+  Stored: number;
+  UnsavedApps: string[];
+  LacksRestic: boolean;
+  Error: string;
 }
