@@ -44,7 +44,7 @@ class ScheduleChanges:
     async def set(self, request: ScheduleRequest) -> None:
         """Store a schedule. The passphrase that it replaces still opens what it did."""
         view, new = self._view, _source(request)
-        if view.all_keyed(VolumeSchedule) or view.all_keyed(ImageBackup):
+        if any((view.all_keyed(VolumeSchedule), view.all_keyed(ImageBackup))):
             await self._storages.add_passphrase(new)
 
         def decide() -> Group:

@@ -38,12 +38,13 @@ OTHERS = {
         "apps/commands/single_changes.py:_updated",
     ),
     "it is part of an Engine API update": ("apps/rollout/scaling.py:client_update",),
-    "the spec is that of a node, a network, the cluster or a step": (
+    "the spec is that of a node, a network, the cluster, a schedule or a step": (
         "api/live/drain_forecast.py:drain_forecast",
         "apps/rollout/service_rollout.py:_follow_conversion",
         "apps/specs/shared_objects.py:network_changes",
         "backup/restore/takeover.py:end_past_drains",
         "backup/returning_managers.py:_promote_if_worker",
+        "backup/schedule.py:retime",
         "control/cluster.py:update",
         "control/nodes.py:update",
         "membership/force_new_cluster.py:_with_role",
