@@ -46,12 +46,35 @@ connect() {
 
 # Written to a pipe, the file would end with the mark that the server sends after it. It is
 # checked, because a server with corrupt data sends a file that it could not load.
+# Valkey 9 sends its client an older format, and fails if that cannot hold a key. The server
+# then saves its own file. One that never saves must not find that file at its next start.
 _DUMP = r"""
+inode() { stat -c %i "$file" 2>/dev/null || true; }
+save_own_file() {
+    file=$directory/$(config dbfilename)
+    earlier=$(inode)
+    while :; do
+        answer=$(ask BGSAVE 2>&1) || true
+        case $answer in
+        *started*) break ;;
+        *"in progress"* | *"child process"*) earlier=$(inode); sleep 1 ;;
+        *) fail "the server neither sends nor saves its data: $answer" ;;
+        esac
+    done
+    while :; do
+        state=$(ask INFO persistence)
+        case $state in *rdb_bgsave_in_progress:1*) sleep 1 ;; *) break ;; esac
+    done
+    [ "$(inode)" != "$earlier" ] || fail "the server could not save $file: see its log"
+    exec 3>&- 4<"$file"
+    [ -n "$earlier$(config save)" ] || rm "$file"
+}
+
 file=$directory/.shoal-backup.rdb
 exec 3>"$file" 4<"$file"
 rm "$file"
-ask --rdb /proc/self/fd/3 >&2
-"$checker" /proc/self/fd/3 >&2
+ask --rdb /proc/self/fd/3 >&2 || save_own_file
+"$checker" /proc/self/fd/4 >&2
 exec cat <&4
 """
 
