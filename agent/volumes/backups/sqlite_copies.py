@@ -4,6 +4,7 @@ import asyncio
 import json
 import os
 import re
+from collections.abc import Mapping
 from pathlib import Path
 from subprocess import DEVNULL, PIPE
 
@@ -16,6 +17,12 @@ from shoal.model.errors import FailedPrecondition
 _PROGRAM = Path(__file__).with_name("sqlite_program.py")
 _JOURNALS = ("-wal", "-shm", "-journal")
 
+FileMounts = Mapping[str, tuple[str, str] | None]
+"""For each path of a volume that is mounted by itself: the container's root and the path in it.
+
+None if what lies beside it cannot be read there.
+"""
+
 
 class SqliteCopies(msgspec.Struct, frozen=True):
     """The copies in `directory`; `excludes` is a restic exclude file for their journals."""
@@ -25,23 +32,36 @@ class SqliteCopies(msgspec.Struct, frozen=True):
     warnings: tuple[str, ...]
 
 
-async def copy_databases(volume: Path, directory: Path) -> SqliteCopies:
+async def copy_databases(
+    volume: Path, directory: Path, mounts: FileMounts | None = None
+) -> SqliteCopies:
     """Copy a volume's databases into an empty directory."""
-    command = (*isolated_python(_PROGRAM), str(volume), str(directory))
+    command = (
+        *isolated_python(_PROGRAM),
+        str(volume),
+        str(directory),
+        json.dumps(mounts or {}),
+    )
     async with child_process(*command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE) as process:
         skipped, errors = await process.communicate()
     if process.returncode:
         reason = printable(errors.decode(errors="replace"))
         raise FailedPrecondition(reason or "the copy of a SQLite database was killed")
-    warnings = tuple(
-        printable(
-            f"the SQLite database {path} was saved as a plain file, which may be inconsistent:"
-            f" {reason}"
-        )
-        for path, reason in map(json.loads, skipped.splitlines())
-    )
+    warnings = tuple(printable(_warning(*json.loads(line))) for line in skipped.splitlines())
     excludes = await asyncio.to_thread(_write_excludes, volume, directory)
     return SqliteCopies(directory, excludes, warnings)
+
+
+def _warning(path: str, reason: str | None) -> str:
+    if reason is None:
+        return (
+            f"the copy of the SQLite database {path} lacks the commits in its write-ahead log"
+            " (WAL), which is outside the volume: mount the database's directory, not the file"
+        )
+    return (
+        f"the SQLite database {path} was saved as a plain file, which may be inconsistent:"
+        f" {reason}"
+    )
 
 
 def _write_excludes(volume: Path, directory: Path) -> Path:

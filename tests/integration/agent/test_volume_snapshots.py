@@ -238,3 +238,15 @@ async def test_dump_is_not_restored_as_files(restic, tmp_path):
     assert saved.total_bytes_processed == 9
     with pytest.raises(FailedPrecondition, match="does not have a volume's files"):
         await snapshots.restore_files(restic, saved.snapshot_id, tmp_path)
+
+
+async def test_sqlite_file_mount_whose_log_is_out_of_reach_is_reported(volume, tmp_path):
+    for mode in ("wal", "delete"):
+        with closing(sqlite3.connect(volume / f"{mode}.db")) as database:
+            database.executescript(f"PRAGMA journal_mode = {mode}; CREATE TABLE t (a)")
+    (tmp_path / "copies").mkdir()
+
+    mounts = {"wal.db": None, "delete.db": None}
+    (warning,) = (await copy_databases(volume, tmp_path / "copies", mounts)).warnings
+
+    assert "wal.db lacks the commits in its write-ahead log" in warning
