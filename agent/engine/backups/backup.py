@@ -12,6 +12,7 @@ from agent.engine.backups import dump_choice
 from agent.engine.backups.dump_choice import Dump, VolumeUser
 from agent.engine.backups.guards import check_room, guarded
 from agent.engine.backups.scripts import USERS_COMMAND, Script, launch_of
+from agent.engine.backups.sqlite_mounts import file_mounts
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.engine.volume_replacement import (
@@ -161,7 +162,8 @@ class VolumeBackup:
                 self._report("copying SQLite databases")
                 directory = await stack.enter_async_context(staging_directory(self._engine))
                 async with guarded(partial(check_room, directory, "a copy of a database")):
-                    copies = await copy_databases(self._files, directory)
+                    mounts = file_mounts(self._volume.name, self._writers())
+                    copies = await copy_databases(self._files, directory, mounts)
                 self._doubts += copies.warnings
             self._report("saving files")
             return await snapshots.save_files(self._restic, self._files, tags, copies, excluded)
