@@ -41,10 +41,37 @@ connect() {
 
 # Only a replica set has an oplog, which makes the dump that of one moment. Collections that
 # are read at the same time would be mixed differently in each dump, and not deduplicate.
+# A standalone server's dump is consistent if nothing was written meanwhile. Each line of
+# mongotop counts the writes to each collection since the line before.
 _DUMP = r"""
 set -- mongodump --archive --numParallelCollections=1
-case $reason in *'"members"'*) set -- "$@" --oplog ;; esac
-tool "$@"
+case $reason in *'"members"'*) tool "$@" --oplog; exit ;; esac
+
+written() {
+    printf '%s\n' "$1" | sed 's/}},/}}\n/g; s/^{"totals":{//' |
+        sed -n '/^"config\./d; /^"local\./d
+            s/^"\(.*\)":{"total".*"write":{"time":[0-9]*,"count":[1-9].*/\1/p' | sed -n 1p
+}
+find_write() {
+    ended=$(date -u +%Y%m%d%H%M%S)
+    while IFS= read -r line; do
+        collection=$(written "$line")
+        [ -z "$collection" ] || { cause="$collection was written to during the dump"; return; }
+        [ "$(printf %s "${line##*\"time\":}" | tr -cd 0-9 | cut -c-14)" -le "$ended" ] ||
+            { cause=; return; }
+    done
+}
+exec 5>&1
+(tool sh -c 'echo $$; TZ=UTC exec mongotop "$@"' - --json 1) 2>/dev/null </dev/null 5>&- | {
+    read -r watcher
+    trap 'kill -9 "$watcher" 2>/dev/null || true' EXIT
+    cause="mongotop cannot tell whether the database was written to during the dump"
+    IFS= read -r line || true
+    tool "$@" </dev/null >&5
+    find_write
+    [ -z "$cause" ] || doubt "$cause, and a standalone MongoDB is not dumped at one moment:" \
+        "make it a replica set of one member, with --replSet in its command and rs.initiate()"
+}
 """
 
 # mongorestore keeps a user that exists, so the root user has the service's password. It can be
