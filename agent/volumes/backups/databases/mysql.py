@@ -123,7 +123,10 @@ $visible
 END
     [ "$missing" -le 0 ] ||
         fail "user $user cannot read all databases: set MYSQL_ROOT_PASSWORD to root's password"
-    doubt "the dump has no accounts but those that the image makes from its variables:" \
+    # With a random password, usually nobody has been root to add an account.
+    say=doubt
+    [ -z "$(setting MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD)" ] || say=warn
+    $say "the dump has no accounts but those that the image makes from its variables:" \
         "set MYSQL_ROOT_PASSWORD to root's password"
 fi
 
