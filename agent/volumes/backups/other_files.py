@@ -1,13 +1,13 @@
 """The files of a volume that its dump lacks. Blocking; follows no symbolic link."""
 
 import os
-import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
 
 from agent.volumes.backups.databases.detection import matches, own_entries
 from agent.volumes.backups.databases.own_files import OwnFiles
+from shoal.common.backup.restic import literal_pattern
 from shoal.model.errors import FailedPrecondition
 
 SET_ASIDE = ".from-backup"
@@ -19,14 +19,12 @@ def excluded(volume: Path, directory: str, own: OwnFiles) -> list[str] | None:
     owned, others = own_entries(volume, directory, own)
     if not directory and others <= {"lost+found"}:
         return None
-    prefix = _escaped(str(volume / directory))
+    prefix = literal_pattern(str(volume / directory))
     patterns = own.names.split()  # these also match the files that are created meanwhile
-    patterns += (_escaped(name) for name in sorted(owned) if not matches(name, own.names))
+    patterns += (
+        literal_pattern(name) for name in sorted(owned) if not matches(name, own.names)
+    )
     return [f"{prefix}/{pattern}" for pattern in patterns]
-
-
-def _escaped(path: str) -> str:
-    return re.sub(r"[][*?\\]", r"\\\g<0>", path)
 
 
 def take_out(volume: Path, directory: str, own: OwnFiles, inner: Path) -> None:

@@ -12,7 +12,7 @@ from agent.volumes.backups import snapshots
 from agent.volumes.backups.databases.detection import DATABASES, matches
 from agent.volumes.backups.databases.own_files import OWN_FILES
 from shoal.common.aio.child_processes import child_process, isolated_python
-from shoal.common.backup.restic import Restic
+from shoal.common.backup.restic import Restic, literal_pattern
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.wording import counted
@@ -103,7 +103,7 @@ async def restore_sample(restic: Restic, snapshot: str, sample: Sample, director
     """Restore and check a sample in an empty directory; return what was checked."""
     checked = [f"a sample of {counted(sample.total, 'file')}"]
     if sample.files:
-        patterns = [re.sub(r"[][*?\\]", r"\\\g<0>", file.path) for file in sample.files]
+        patterns = [literal_pattern(file.path) for file in sample.files]
         files = await snapshots.restore_files(restic, snapshot, directory, only=patterns)
         checked.append(await check_files(files, at_least=len(patterns)))
     if sample.too_large:

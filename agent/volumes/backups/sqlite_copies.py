@@ -11,6 +11,7 @@ from subprocess import DEVNULL, PIPE
 import msgspec
 
 from shoal.common.aio.child_processes import child_process, isolated_python
+from shoal.common.backup.restic import literal_pattern
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 
@@ -75,4 +76,4 @@ def _write_excludes(volume: Path, directory: Path) -> Path:
 
 def _pattern(path: str) -> str:
     """Return a line of an exclude file that matches this path; it cannot hold a line break."""
-    return re.sub(r"[\r\n]", "?", re.sub(r"[][*?\\]", r"\\\g<0>", path)).replace("$", "$$")
+    return re.sub(r"[\r\n]", "?", literal_pattern(path)).replace("$", "$$")

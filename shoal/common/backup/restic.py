@@ -6,6 +6,7 @@ in the environment, never in arguments.
 
 import asyncio
 import os
+import re
 import shutil
 from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
@@ -147,6 +148,11 @@ class Restic:
         except msgspec.MsgspecError as error:
             raise FailedPrecondition(f"cannot read restic's snapshot list: {error}") from error
         return sorted(map(_decoded, found), key=lambda snapshot: (snapshot.time, snapshot.id))
+
+
+def literal_pattern(path: str) -> str:
+    """Return the pattern for `--include` or `--exclude` that matches only this path."""
+    return re.sub(r"[][*?\\]", r"\\\g<0>", path)
 
 
 def is_installed() -> bool:

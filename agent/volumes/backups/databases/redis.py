@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from agent.volumes.backups.databases.database import Database, Launch, option
 
-OWN_FILES = re.compile(r".*\.(rdb|aof)|appendonlydir")
-"""Matches the names in a data directory that a dump replaces."""
 _FROM_FILE = re.compile(
     r"""--requirepass[= ]+["']?(?:\$\(|`)\s*(?:cat |<)\s*["']?([^\s"')`]+)"""
 )
