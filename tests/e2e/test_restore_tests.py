@@ -82,7 +82,7 @@ def test_postgres_backup_passes_until_its_dump_cannot_be_loaded(app: App) -> Non
     assert re.search(r"not tested +ok", app.schedule())
 
     assert re.search(r"passed in .*PostgreSQL started, with tables: 1, rows: 500", app.test())
-    assert re.search(r"passed .* ago in \w+ +ok", app.shoal("backup", "status"))
+    assert re.search(r"passed .* in \w+ +ok", app.shoal("backup", "status"))
 
     app.inside(
         *PSQL,
