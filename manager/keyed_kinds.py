@@ -61,6 +61,7 @@ from shoal.model.replication.requests import VolumeRequest
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.sidecars import NamespaceOwners
+from shoal.model.take_over import PendingTakeOver
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
@@ -180,6 +181,7 @@ KINDS = (
     Kind(BackupSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(OldPassphrases, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
+    Kind(PendingTakeOver, Owner.CLUSTER, Lifetime.CUSTOM),  # pending
     Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageRecoveryFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
