@@ -33,6 +33,7 @@ from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole
+from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volumes.locations import AnonymousVolumes
 
 K = TypeVar("K", bound=KeyedObject)
@@ -228,6 +229,14 @@ def is_stopped(view: View, service: Service) -> bool:
     """Whether `shoal app stop` keeps the service without tasks."""
     record = view.keyed(ServiceStop, service.id)
     return record is not None and record.spec_version == service.spec_version
+
+
+def awaits_take_over(view: View) -> bool:
+    """Whether the cluster was created from a backup, and the old one may still be running.
+
+    Work that two clusters must not both do is paused meanwhile (`manager.backup.take_over`).
+    """
+    return view.keyed(PendingTakeOver, PENDING) is not None
 
 
 def has_one_pinned_replica(spec: ServiceSpec) -> bool:

@@ -261,6 +261,8 @@ BACKUP_REVOKE_PASSPHRASES = Route("POST", "/shoal/v1/backup/schedule/revoke", AD
 BACKUP_UNSCHEDULE = Route("DELETE", "/shoal/v1/backup/schedule", ADMIN)
 BACKUP_RUN = Route("POST", "/shoal/v1/backup/schedule/run", ADMIN)
 BACKUP_RESTORE = Route("POST", "/shoal/v1/restore", ADMIN, audit="backup restore")
+TAKE_OVER_STATUS = Route("GET", "/shoal/v1/take-over", ADMIN, stream=True)
+TAKE_OVER = Route("POST", "/shoal/v1/take-over", ADMIN)
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 
 # Scheduled backups of volumes, and restoring an app
