@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
-from manager.backup import schedule
+from manager.backup import schedule, take_over
 from manager.backup.backups import Backups
 from manager.backup.passphrase_notes import what_opens_what
 from manager.backup.status import backup_status, begun_backup, replacing
@@ -21,6 +21,7 @@ from shoal.model.api.schedule_changes import ChangedSchedule, ScheduleChange
 from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
+from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import VolumeSchedule
 
 if TYPE_CHECKING:
@@ -121,9 +122,10 @@ class BackupHandlers:
             self._backend.operations,
             self._backend.clock,
             lambda source, mark: self._backups.open_volumes(source, mark),
+            lambda source: self._backups.times_at(source),
         )
 
-    async def _relay(self, call: Call, body: Struct) -> web.Response | None:
+    async def _relay(self, call: Call, body: Struct | None) -> web.Response | None:
         return await relay_to_leader(self._backend, call, body)
 
     def _changed(self, call: Call, risk: str, *notes: str) -> web.StreamResponse:
@@ -140,6 +142,21 @@ class BackupHandlers:
     async def run_now(self, call: Call) -> web.StreamResponse:
         await self._write(lambda: schedule.run_now(self._memory, self._now()))
         return await self.status(call)
+
+    @handles(shoal_routes.TAKE_OVER_STATUS)
+    async def take_over_status(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        pending, warnings = self._memory.keyed(PendingTakeOver, PENDING), list[str]()
+        if pending is not None and take_over.paused_place(self._memory) is not None:
+            if (relayed := await self._relay(call, None)) is not None:
+                return relayed
+            warnings = await (await self._changes(call)).signs_of_old_cluster(pending)
+        return call.json(take_over.take_over_status(self._memory, warnings))
+
+    @handles(shoal_routes.TAKE_OVER)
+    async def end_pause(self, call: Call) -> web.StreamResponse:
+        await self._write(lambda: take_over.taking_over(self._memory))
+        return call.empty()
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._backend.operations.writer.write(lambda: (decide(), None))

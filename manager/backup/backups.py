@@ -56,6 +56,13 @@ class Backups:
         location = await BackupFiles(*self._source).save(schedule, restored_at)
         return f"{self._config.hostname}:{location}" if location.startswith("/") else location
 
+    async def times_at(self, source: BackupSource) -> list[datetime]:
+        """Return when this cluster's files at a place were written, the oldest first."""
+        await import_in_thread("manager.backup.files")
+        from manager.backup.files import BackupFiles
+
+        return await BackupFiles(*self._source).times_at(source)
+
     async def verify(self, snapshot: AsyncIterable[bytes], running: View) -> Verification:
         await import_in_thread("manager.backup.verification")
         from manager.backup.verification import verify

@@ -11,8 +11,10 @@ from manager.backup.snapshot import take_snapshot
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
 from shoal.common.backup.encryption import encrypt
+from shoal.common.backup.file_names import prefix_of, times_of
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
+from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import BackupSchedule, Credentials
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ClusterID
@@ -26,6 +28,7 @@ class BackupFiles:
     def __init__(self, kv: KV, data_key: bytes, cluster: ClusterID, clock: Clock) -> None:
         self._kv = kv
         self._data_key = data_key
+        self._cluster = cluster
         self._prefix = f"shoal-{cluster[:12]}-"
         self._clock = clock
 
@@ -49,6 +52,15 @@ class BackupFiles:
                 if restored_at is None or old >= self._name(restored_at):
                     await _delete_if_allowed(storage, old)
         return f"{destination.location.rstrip('/')}/{name}"
+
+    async def times_at(self, source: BackupSource) -> list[datetime]:
+        async with open_storage(source.destination, source.credentials, self._clock) as storage:
+            try:
+                return times_of(self._cluster, await storage.names(prefix_of(self._cluster)))
+            except FailedPrecondition as error:
+                if isinstance(error.__cause__, FileNotFoundError):  # made with its first file
+                    return []
+                raise
 
     def _name(self, taken_at: datetime) -> str:
         return f"{self._prefix}{taken_at:%Y%m%dT%H%M%SZ}.backup"

@@ -8,7 +8,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.passphrase_notes import FILES_STAY, old_passphrases
-from manager.backup.volumes.status import storage_name
+from manager.backup.storage_names import storage_name
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.api.volume_backups import BackupSource

@@ -1,10 +1,11 @@
 """Stores a backup schedule, and keeps the repositories' keys in step with its passphrase."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import datetime
 
-from manager.backup import passphrases, schedule
+from manager.backup import passphrases, schedule, take_over
 from manager.backup.passphrase_notes import old_passphrases, revocation_notes
-from manager.backup.volumes.status import storage_name
+from manager.backup.storage_names import storage_name
 from manager.backup.volumes.storages import OpenVolumes, Storages
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
@@ -15,7 +16,11 @@ from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrase
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.image_backups import ImageBackup
+from shoal.model.take_over import PendingTakeOver
 from shoal.model.volume_backups import VolumeSchedule
+
+TimesAt = Callable[[BackupSource], Awaitable[Sequence[datetime]]]
+"""Returns the times of the cluster's backup files at a place."""
 
 
 class ScheduleChanges:
@@ -25,7 +30,10 @@ class ScheduleChanges:
     deleted. So the schedule's passphrase always works, and no key is forgotten.
     """
 
-    def __init__(self, operations: Operations, clock: Clock, open_storage: OpenVolumes) -> None:
+    def __init__(
+        self, operations: Operations, clock: Clock, open_storage: OpenVolumes, times_at: TimesAt
+    ) -> None:
+        self._times_at = times_at
         self._view = operations.memory
         self._sealer = operations.sealer
         self._writer = operations.writer
@@ -40,6 +48,16 @@ class ScheduleChanges:
 
     def risk_of(self, request: ScheduleRequest) -> str:
         return passphrases.risk_of(self._storages.scheduled(), _source(request))
+
+    async def signs_of_old_cluster(self, pending: PendingTakeOver) -> list[str]:
+        """Return warnings if the schedule's place has later backups than the restored one."""
+        if (source := self._storages.scheduled()) is None:
+            return []
+        place = source.destination.location
+        try:
+            return take_over.newer_backups(pending, place, await self._times_at(source))
+        except ClusterError as error:
+            return [f"it is not known whether the old cluster still writes to {place}: {error}"]
 
     async def set(self, request: ScheduleRequest) -> None:
         """Store a schedule. The passphrase that it replaces still opens what it did."""

@@ -2,6 +2,7 @@
 
 from datetime import datetime
 
+from shoal.model.formats.json_names import FullJSON
 from shoal.model.objects import KeyedObject
 
 PENDING = "pending"
@@ -11,8 +12,30 @@ TAKE_OVER_COMMAND = "shoal cluster take-over"
 class PendingTakeOver(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Pauses whatever two clusters must not both do, until an admin takes over.
 
-    Keyed by `PENDING`.
+    Keyed by `PENDING`. Places are named by their `storage_name`. A cluster that is created from
+    a backup with this record replaces it, because the places are not its own.
+
+    Attributes:
+        own_places: where the schedule was pointed since, and no backup of the cluster was.
+            Every other place is only read.
+        old_places: the places that the schedule has left, and that are not its own.
     """
 
     table = "take-over"
     backup_taken_at: datetime
+    own_places: tuple[str, ...] = ()
+    old_places: tuple[str, ...] = ()
+
+
+class TakeOverStatus(FullJSON, frozen=True, kw_only=True):
+    """The response of `GET /shoal/v1/take-over`.
+
+    Attributes:
+        paused: what waits for the take-over, such as "cron job shop_mail".
+        warnings: sentences about signs that the old cluster is still running.
+    """
+
+    is_pending: bool = False
+    backup_taken_at: datetime | None = None
+    paused: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.backup.storage_names import storage_name
 from manager.backup.volumes.coverage import (
     AppVolume,
     all_volumes,
@@ -22,7 +23,7 @@ from shoal.model.api.volume_backups import (
     VolumeSelection,
 )
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
+from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.formats.wording import utc_text
 from shoal.model.volume_backups import (
     FinishedBackup,
@@ -61,10 +62,6 @@ class Schedule(Struct, frozen=True):
 
     def backs_up(self, volume: AppVolume) -> bool:
         return self.covers(volume.app) and not volume.is_excluded
-
-
-def storage_name(destination: Destination) -> str:
-    return f"{destination.endpoint.rstrip('/')} {destination.location.rstrip('/')}".strip()
 
 
 def schedule_of(view: View) -> Schedule | None:

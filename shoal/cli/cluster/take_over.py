@@ -1,0 +1,71 @@
+"""`shoal cluster take-over`: ends the pause of a cluster that was created from a backup."""
+
+import argparse
+import sys
+from contextlib import suppress
+
+from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
+from shoal.model.api.shoal_routes import TAKE_OVER, TAKE_OVER_STATUS
+from shoal.model.errors import FailedPrecondition
+from shoal.model.take_over import TakeOverStatus
+
+_RISK = "Take over only if the old cluster is gone for good, or both will do this work."
+
+
+def add_commands(commands: Subcommands) -> None:
+    text = "start the backups and cron jobs of a cluster that was created from a backup"
+    parser = commands.add_parser("take-over", help=text, description=text)
+    add_yes_argument(parser)
+    add_connection_arguments(parser)
+    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _run))
+
+
+async def take_over(client: Client) -> None:
+    """Start what is paused, without asking. Does nothing if the cluster has taken over."""
+    await client.send("POST", TAKE_OVER.path())
+
+
+async def describe_paused(client: Client) -> list[str]:
+    """Return lines that say what is paused, then warnings; none after the take-over."""
+    status = await _status(client)
+    return [*_paused(status), *_warnings(status)] if status.is_pending else []
+
+
+async def _status(client: Client) -> TakeOverStatus:
+    with suppress(UnknownRoute):  # an older manager pauses nothing
+        return await client.get(TAKE_OVER_STATUS.path(), TakeOverStatus)
+    return TakeOverStatus()
+
+
+def _paused(status: TakeOverStatus) -> list[str]:
+    work = status.paused or ("cron jobs and heartbeats that are added later",)
+    return [printable(f"Paused: {each}") for each in work]
+
+
+def _warnings(status: TakeOverStatus) -> list[str]:
+    return [printable(f"warning: {warning}.") for warning in status.warnings]
+
+
+async def _run(client: Client, arguments: argparse.Namespace) -> int:
+    if not (status := await _status(client)).is_pending:
+        print("Nothing is paused: this cluster has nothing to take over.")
+        return 0
+    if has_terminal() and not arguments.yes:
+        await confirm([*_paused(status), *_warnings(status), _RISK], "Take over?")
+    else:
+        for line in (*([] if arguments.yes else _paused(status)), *_warnings(status)):
+            print(line, file=sys.stderr)
+        if not arguments.yes:
+            raise FailedPrecondition(
+                "take over only if the old cluster is gone for good. There is no terminal for a"
+                " prompt: confirm with --yes"
+            )
+    await take_over(client)
+    print("This cluster has taken over.")
+    for work in status.paused:
+        print(printable(f"Resumed: {work}"))
+    return 0
