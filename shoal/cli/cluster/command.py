@@ -3,7 +3,7 @@
 import argparse
 
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.cluster import create, join_port, log_driver, saved, status, upgrade
+from shoal.cli.cluster import create, join_port, log_driver, saved, status, take_over, upgrade
 from shoal.cli.subcommands import add_subcommands
 from shoal.model.errors import InvalidArgument
 
@@ -13,6 +13,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     create.add_commands(commands)
     status.add_commands(commands)
     upgrade.add_commands(commands)
+    take_over.add_commands(commands)
     saved.add_commands(commands)
     join_port.add_commands(commands)
     log_driver.add_commands(commands)

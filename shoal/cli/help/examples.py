@@ -62,6 +62,7 @@ shoal cluster create root@a root@b root@c
 shoal cluster connect root@a
 shoal cluster status
 shoal cluster upgrade
+shoal cluster take-over
 shoal cluster log-driver journald
 shoal node add root@d
 shoal node ls
