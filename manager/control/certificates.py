@@ -10,10 +10,10 @@ from manager.control.store_writer import StoreWriter
 from manager.ingress.certificates.cluster_ca import new_ca
 from manager.ingress.certificates.inventory import CA_NAME, Inventory
 from manager.ingress.certificates.pem_bundle import Bundle, read_bundle
-from manager.ingress.certificates.records import put
 from manager.ingress.certificates.schedule import next_try
 from manager.ingress.certificates.status import expiry_warning, statuses
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Create, Delete, Group, Update

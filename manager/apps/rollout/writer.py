@@ -16,8 +16,8 @@ from manager.apps.rollout.scaling import is_overridden
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
-from manager.ingress.certificates.records import put
 from manager.store.draft import Draft
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock

@@ -9,9 +9,10 @@ from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.certificates.dns_hook import record_name
 from manager.ingress.certificates.inventory import CA_NAME, Inventory
 from manager.ingress.certificates.ordering import OrderAttempt
-from manager.ingress.certificates.records import Records, put
+from manager.ingress.certificates.records import Records
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.changes import Change, Create

@@ -29,8 +29,9 @@ from manager.ingress.certificates.dns_hook import run_dns_hook
 from manager.ingress.certificates.inventory import certificate_id
 from manager.ingress.certificates.names import directory_of, is_wildcard
 from manager.ingress.certificates.pem_bundle import read_bundle
-from manager.ingress.certificates.records import NotStored, Records, put
+from manager.ingress.certificates.records import NotStored, Records
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable

@@ -7,10 +7,9 @@ from msgspec.structs import replace
 
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.certificates import AcmeAccount, CertificateOrder
-from shoal.model.objects import KeyedObject
 
 Record = TypeVar("Record", CertificateOrder, AcmeAccount)
 
@@ -51,9 +50,3 @@ class Records:
             if not outcome.conflicts:
                 return
         raise NotStored("this manager is no longer the leader, or the writes keep conflicting")
-
-
-def put(memory: Memory, obj: KeyedObject) -> Change:
-    """Return the change that creates an object, or replaces the one with its id."""
-    before = memory.find(obj.id)
-    return Create(obj) if before is None else Update(replace(obj, guard=before.guard))
