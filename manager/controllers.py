@@ -8,6 +8,7 @@ and stops the whole manager.
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from manager.agents import agent_http
 from manager.apps.rollout.controller import Rollouts
@@ -59,6 +60,10 @@ from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
+if TYPE_CHECKING:
+    from manager.backup.volumes.storages import Storages
+    from manager.images.transfer import ImageTransfer
+
 
 def _every(seconds: float) -> Backoff:
     return Backoff(first=seconds, cap=seconds, jitter=0.0)
@@ -86,25 +91,29 @@ def _has_backup_schedule(view: View) -> bool:
     return bool(view.all_keyed(BackupSchedule))
 
 
-def _backups(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.images.saving import ImageBackups
+def _storages(m: ManagerParts) -> "Storages":
     from manager.backup.volumes.storages import Storages
+
+    return Storages(m.memory, m.sealer, m.env.open_volume_backups)
+
+
+def _node_images(m: ManagerParts) -> "ImageTransfer":
     from manager.images.transfer import ImageTransfer
 
-    storages = Storages(m.memory, m.sealer, m.env.open_volume_backups)
-    nodes = ImageTransfer(m.image_hosts, m.env.agents)
-    images = ImageBackups(m.memory, c.commit, storages, nodes, m.clock)
+    return ImageTransfer(m.image_hosts, m.env.agents)
+
+
+def _backups(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.backup.images.saving import ImageBackups
+
+    images = ImageBackups(m.memory, c.commit, _storages(m), _node_images(m), m.clock)
     return ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock, images).reconcile
 
 
 def _image_recovery(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.recovery import ImageRecovery
-    from manager.backup.volumes.storages import Storages
-    from manager.images.transfer import ImageTransfer
 
-    storages = Storages(m.memory, m.sealer, m.env.open_volume_backups)
-    nodes = ImageTransfer(m.image_hosts, m.env.agents)
-    return ImageRecovery(m.memory, c.commit, storages, nodes, m.clock).reconcile
+    return ImageRecovery(m.memory, c.commit, _storages(m), _node_images(m), m.clock).reconcile
 
 
 def _has_volume_backups(view: View) -> bool:
@@ -120,13 +129,12 @@ def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.volumes.job_tools import JobTools
     from manager.backup.volumes.node_jobs import NodeJobs
     from manager.backup.volumes.node_volumes import NodeVolumes
-    from manager.backup.volumes.storages import Storages
 
     tools = JobTools(
         memory=m.memory,
         commit=c.commit,
         clock=m.clock,
-        storages=Storages(m.memory, m.sealer, m.env.open_volume_backups),
+        storages=_storages(m),
         node_jobs=NodeJobs(m.memory, m.env.agents, m.sealer),
         node_volumes=NodeVolumes(m.env.agents),
         writer=m.operations.writer,
