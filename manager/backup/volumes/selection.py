@@ -70,8 +70,8 @@ def requesting_all(view: View, now: datetime) -> tuple[Change, ...]:
     )
 
 
-def request_backup(view: View, app: str, request: BackupRequest, now: datetime) -> Group:
-    """Make the backups of an app's volumes due."""
+def scheduled_volumes(view: View, app: str, texts: Sequence[str], lack: str) -> list[AppVolume]:
+    """Return the named volumes that the schedule backs up; without any, the app has `lack`."""
     if not view.services_of_app(app):
         raise NotFound(f"app {app} has no services: see shoal ps")
     if (schedule := schedule_of(view)) is None or not schedule.covers(app):
@@ -79,14 +79,19 @@ def request_backup(view: View, app: str, request: BackupRequest, now: datetime) 
             f"no backup schedule covers app {app}: an admin sets one with"
             " `shoal backup schedule WHEN --to PLACE --volumes`"
         )
-    volumes = _named(app, volumes_of_app(view, app), request.volumes)
+    volumes = _named(app, volumes_of_app(view, app), texts)
     if not (volumes := [volume for volume in volumes if not volume.is_excluded]):
         raise FailedPrecondition(
-            f"app {app} has nothing to back up: its tasks have not used a volume yet, or the"
+            f"app {app} has {lack}: its tasks have not used a volume yet, or the"
             " label shoal.backup.exclude leaves them out"
         )
+    return volumes
+
+
+def request_backup(view: View, app: str, request: BackupRequest, now: datetime) -> Group:
+    """Make the backups of an app's volumes due."""
     changes: list[Change] = []
-    for volume in volumes:
+    for volume in scheduled_volumes(view, app, request.volumes, "nothing to back up"):
         record = record_of(view, volume.key, now)
         fresh = request.fresh or (record.order is not None and record.order.fresh)
         record = replace(record, order=BackupOrder(at=now, fresh=fresh))
