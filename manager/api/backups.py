@@ -12,13 +12,14 @@ from manager.api.leader_relay import relay_to_leader
 from manager.backup import schedule, take_over
 from manager.backup.backups import Backups
 from manager.backup.passphrase_notes import what_opens_what
-from manager.backup.status import backup_status, begun_backup, replacing
+from manager.backup.status import backup_status, begun_backup
+from manager.store.keyed_changes import put
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.schedule_changes import ChangedSchedule, ScheduleChange
-from shoal.model.backup import MANUAL, Credentials, LastBackup, ScheduleRequest
+from shoal.model.backup import MANUAL, Credentials, ScheduleRequest
 from shoal.model.changes import Group
 from shoal.model.errors import Unimplemented
 from shoal.model.take_over import PENDING, PendingTakeOver
@@ -55,12 +56,8 @@ class BackupHandlers:
         await self._backend.read(call)
         record = begun_backup(self._memory, MANUAL, self._now())
         chunks = [chunk async for chunk in self._backups.content(credentials.passphrase)]
-
-        def taken() -> Group:
-            before = self._memory.keyed(LastBackup, MANUAL)
-            return Group((replacing(before, record),), "backup taken")
-
-        await self._write(taken)  # first, so that the keys never leave without an audit entry
+        # First, so that the keys never leave without an audit entry.
+        await self._write(lambda: Group((put(self._memory, record),), "backup taken"))
         stream = await call.stream("application/octet-stream", length=sum(map(len, chunks)))
         for chunk in chunks:
             await stream.write(chunk)

@@ -5,16 +5,15 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from msgspec.structs import replace
-
 from manager.backup.passphrase_notes import FILES_STAY, old_passphrases
 from manager.backup.storage_names import storage_name
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED
 from shoal.model.backup_passphrases import OldPassphrase, OldPassphrases
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete
 
 MOST_KEPT = 8
 """restic tries at most 20 keys of a repository, and each costs time."""
@@ -59,12 +58,11 @@ def forgetting(view: View, gone: Sequence[OldPassphrase], now: datetime) -> tupl
 
 def _storing(view: View, kept: Iterable[OldPassphrase], now: datetime) -> tuple[Change, ...]:
     record, passphrases = view.keyed(OldPassphrases, SCHEDULED), tuple(kept)
-    if record is None:
-        new = OldPassphrases(id=_ID, created_at=now, updated_at=now, passphrases=passphrases)
-        return (Create(new),) if passphrases else ()
     if not passphrases:
-        return (Delete(record),)
-    return (Update(replace(record, passphrases=passphrases, updated_at=now)),)
+        return (Delete(record),) if record is not None else ()
+    since = record.created_at if record is not None else now
+    new = OldPassphrases(id=_ID, created_at=since, updated_at=now, passphrases=passphrases)
+    return (put(view, new),)
 
 
 def surplus(view: View) -> tuple[OldPassphrase, ...]:

@@ -5,10 +5,10 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from manager.backup.status import replacing
 from manager.backup.volumes.selection import deselecting, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
@@ -44,8 +44,7 @@ def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: date
         sealed=sealed,
         due_at=now,
     )
-    change = replacing(view.keyed(BackupSchedule, SCHEDULED), schedule)
-    return Group((change, *requesting_all(view, now)), "schedule set")
+    return Group((put(view, schedule), *requesting_all(view, now)), "schedule set")
 
 
 def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> ScheduleRequest:

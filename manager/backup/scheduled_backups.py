@@ -7,12 +7,13 @@ from typing import Protocol
 import structlog
 from msgspec.structs import replace
 
-from manager.backup.status import begun_backup, due_at, replacing
+from manager.backup.status import begun_backup, due_at
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.store.commit import Commit
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.backup import SCHEDULED, BackupSchedule, LastBackup
+from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError
 
@@ -119,10 +120,10 @@ class ScheduledBackups:
         _log.info("backup taken", location=location)
         if self._images is not None:
             await self._images.expire()
-        now, before = self._clock.now(), self._memory.keyed(LastBackup, SCHEDULED)
+        now = self._clock.now()
         return (
             Update(replace(schedule, updated_at=now, due_at=_next(schedule, now), error="")),
-            replacing(before, replace(record, location=location)),
+            put(self._memory, replace(record, location=location)),
         )
 
 

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from manager.backup.images.status import image_status
 from manager.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
-from shoal.model.changes import Change, Create, Update
 from shoal.model.image_backups import ImageBackup
 
 GRACE = timedelta(minutes=5)
@@ -58,12 +57,6 @@ def begun_backup(view: View, kind: str, now: datetime) -> LastBackup:
     cluster = view.cluster()
     root_ca = cluster.root_ca if cluster is not None else ""
     return LastBackup(id=LastBackup.id_for(kind), updated_at=now, root_ca=root_ca)
-
-
-def replacing(
-    before: LastBackup | BackupSchedule | None, new: LastBackup | BackupSchedule
-) -> Change:
-    return Create(new) if before is None else Update(replace(new, guard=before.guard))
 
 
 def _newest(view: View) -> LastBackup | None:

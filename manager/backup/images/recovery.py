@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 import structlog
-from msgspec.structs import replace
 
 from manager.backup.images.nodes import NodeImages
 from manager.backup.images.second_tries import second_tries
@@ -13,11 +12,12 @@ from manager.backup.images.status import NeededImage, needed_images, stored_dige
 from manager.backup.volumes.image_repository import ImageRepository, newest_with
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock, monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Delete, Group
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.image_backups import ImageRecoveryFailure
 from shoal.model.states import NodeState
@@ -136,17 +136,13 @@ class ImageRecovery:
         if (apps, error) == ((before.apps, before.error) if before else ((), "")):
             return
         now = self._clock.now()
-        change: Change
-        if before is None:
-            identity = ImageRecoveryFailure.id_for(SCHEDULED)
-            change = Create(
-                ImageRecoveryFailure(
-                    id=identity, created_at=now, updated_at=now, apps=apps, error=error
-                )
-            )
-        elif failures:
-            change = Update(replace(before, updated_at=now, apps=apps, error=error))
-        else:
-            change = Delete(before)
+        after = ImageRecoveryFailure(
+            id=ImageRecoveryFailure.id_for(SCHEDULED),
+            created_at=before.created_at if before else now,
+            updated_at=now,
+            apps=apps,
+            error=error,
+        )
+        change = Delete(before) if before and not failures else put(self._memory, after)
         outcome = await self._commit.commit([Group((change,), "image recovery")])
         await self._memory.wait_for(outcome.revision)

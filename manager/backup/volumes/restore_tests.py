@@ -8,7 +8,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.volumes.catalog import saved_of_app
-from manager.backup.volumes.coverage import AppVolume, volumes_of_app
+from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.repository import RepositoryDamaged
 from manager.backup.volumes.restore_test_state import (
@@ -18,15 +18,16 @@ from manager.backup.volumes.restore_test_state import (
     next_test_at,
     writers_of,
 )
-from manager.backup.volumes.selection import choose_names
-from manager.backup.volumes.status import last_backup, schedule_of
+from manager.backup.volumes.selection import scheduled_volumes
+from manager.backup.volumes.status import last_backup
 from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.common.clock import monotonic
 from shoal.model.api.volume_backups import RestoreTestRequest
 from shoal.model.apps.versions import short_name
-from shoal.model.changes import Change, Create, Group, Update
-from shoal.model.errors import FailedPrecondition, NotFound, first_of
+from shoal.model.changes import Change, Group
+from shoal.model.errors import first_of
 from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.volume_backups import FinishedBackup
 from shoal.model.volume_jobs import Tested
@@ -39,22 +40,9 @@ _GONE = Tested(failure="the storage no longer has a backup of the volume")
 
 def request_tests(view: View, app: str, request: RestoreTestRequest, now: datetime) -> Group:
     """Make the tests of an app's volumes due; the status says why the others have none."""
-    if not view.services_of_app(app):
-        raise NotFound(f"app {app} has no services: see shoal ps")
-    if (schedule := schedule_of(view)) is None or not schedule.covers(app):
-        raise FailedPrecondition(
-            f"no backup schedule covers app {app}, so it has no backup to test: an admin sets"
-            " one with `shoal backup schedule WHEN --to PLACE --volumes`"
-        )
-    volumes = volumes_of_app(view, app)
-    names = choose_names(app, [v.name for v in volumes], request.volumes, f"app {app} has")
-    if not (volumes := [v for v in volumes if v.name in names and not v.is_excluded]):
-        raise FailedPrecondition(
-            f"app {app} has no backup to test: its tasks have not used a volume yet, or the"
-            " label shoal.backup.exclude leaves them out"
-        )
+    volumes = scheduled_volumes(view, app, request.volumes, "no backup to test")
     changes = (
-        _storing(view, volume, replace(_record(view, volume, now), requested_at=now))
+        put(view, replace(_record(view, volume, now), requested_at=now))
         for volume, _ in _testable(view, volumes)
     )
     return Group(tuple(changes), "restore test requested")
@@ -73,11 +61,6 @@ def _record(view: View, volume: AppVolume, now: datetime) -> RestoreTestRecord:
         id=RestoreTestRecord.id_for(volume.key), created_at=now, app=volume.app
     )
     return view.keyed(RestoreTestRecord, volume.key) or new
-
-
-def _storing(view: View, volume: AppVolume, record: RestoreTestRecord) -> Change:
-    is_new = view.keyed(RestoreTestRecord, volume.key) is None
-    return Create(record) if is_new else Update(record)
 
 
 class RestoreTests:
@@ -131,7 +114,7 @@ class RestoreTests:
             if not untested and not failed:
                 checked = tested.checked[:MAX_MESSAGE]
                 record = replace(record, passed_at=now, seconds=seconds, checked=checked)
-            return [_storing(view, volume, record)]
+            return [put(view, record)]
 
         await self._tools.write("restore test ended", decide)
 
