@@ -56,7 +56,9 @@ class ActiveManager:
         self._config = config
         data_key = host.files.data_key()
         sealer = Sealer(data_key)
-        self.backups = Backups(config, host.kv, data_key, identity.cluster_id, host.clock)
+        self.backups = Backups(
+            config, memory, host.kv, data_key, identity.cluster_id, host.clock
+        )
         agents = AgentConnections(memory, host.identity, config)
         environment = Environment(
             kv=host.kv,

@@ -61,7 +61,7 @@ from shoal.model.replication.requests import VolumeRequest
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.sidecars import NamespaceOwners
-from shoal.model.take_over import PendingTakeOver
+from shoal.model.take_over import PendingTakeOver, TakenOver
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import (
@@ -182,6 +182,7 @@ KINDS = (
     Kind(OldPassphrases, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
     Kind(PendingTakeOver, Owner.CLUSTER, Lifetime.CUSTOM),  # pending
+    Kind(TakenOver, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageRecoveryFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled

@@ -42,6 +42,7 @@ ROOTS = {
     ),
     "api.live_state": ("StateChange",),
     "backup": ("BackupStatus",),
+    "take_over": ("TakeOverStatus",),
     "ingress.api": ("IngressStatus",),
     "logs.search": ("LogPage",),
     "mesh_health.report": ("MeshHealth",),

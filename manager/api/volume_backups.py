@@ -1,6 +1,6 @@
 """Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from functools import partial
 
@@ -10,6 +10,7 @@ from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_nodes
+from manager.backup import take_over
 from manager.backup.schedule import check_destination
 from manager.backup.volumes import (
     restore_plan,
@@ -36,8 +37,8 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
-from shoal.model.errors import PermissionDenied, Unimplemented
-from shoal.model.volume_backups import AppRestore
+from shoal.model.errors import FailedPrecondition, PermissionDenied, Unimplemented
+from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
 class VolumeBackupHandlers:
@@ -86,6 +87,7 @@ class VolumeBackupHandlers:
         app, request = call.parts["app"], await call.body(BackupRequest)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, app)
+        take_over.check_not_paused(self._memory)
         await self._check_leader()
         await self._write(
             lambda: selection.request_backup(self._memory, app, request, self._now())
@@ -167,7 +169,25 @@ class VolumeBackupHandlers:
         if caller_is_limited():
             writer = self._operations.writer
             await restore_rights.check_unprivileged(self._memory, planned.volumes, writer)
+        if not request.skip_backup:
+            await self._check_present_data_can_be_saved(request, planned.volumes)
         return planned
+
+    async def _check_present_data_can_be_saved(
+        self, request: RestoreRequest, volumes: Sequence[RestoredVolume]
+    ) -> None:
+        """Refuse now what the storage would refuse after the services have stopped."""
+        place = self._storages.scheduled() or request.source
+        if place is None or not take_over.is_read_only(self._memory, place.destination):
+            return
+        nodes = NodeVolumes(self._backend.agents)
+        for volume in volumes:
+            if (await nodes.use(volume.node_id, volume.hostname, volume.volume)).has_files:
+                raise FailedPrecondition(
+                    f"the present data of volume {volume.name} cannot be backed up before the"
+                    f" restore: {take_over.PAUSED}. --no-backup restores anyway, and loses that"
+                    " data unless you save it with `shoal volume backup`"
+                )
 
     @handles(shoal_routes.APP_RESTORE_STATUS)
     async def restore_status(self, call: Call) -> web.StreamResponse:

@@ -58,6 +58,7 @@ from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
+from shoal.model.take_over import TakenOver
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
@@ -116,6 +117,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | PrivateRouteNames()
                 | ImageBackup()
                 | ImageRecoveryFailure()
+                | TakenOver()
             ):
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():

@@ -88,7 +88,7 @@ class ImageBackupStatus(FullJSON, frozen=True, kw_only=True):
 
 
 class BackupStatus(FullJSON, frozen=True, kw_only=True):
-    """The response of `GET /shoal/v1/backup`. `overdue` is a message, empty if not overdue."""
+    """The response of `GET /shoal/v1/backup`. `overdue` and `paused` are messages, or empty."""
 
     schedule: ScheduleSpec | None = None
     due_at: datetime | None = None
@@ -98,6 +98,7 @@ class BackupStatus(FullJSON, frozen=True, kw_only=True):
     error: str = ""
     overdue: str = ""
     images: ImageBackupStatus | None = None
+    paused: str = ""
 
 
 class Contents(FullJSON, frozen=True, kw_only=True):

@@ -10,6 +10,7 @@ import tarfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -18,6 +19,7 @@ from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
 from manager.backup.files import BackupFiles
+from manager.backup.guarded_storage import open_guarded
 from manager.backup.images.recovery import ImageRecovery
 from manager.backup.images.saving import ImageBackups
 from manager.backup.schedule import run_now, set_schedule
@@ -122,7 +124,13 @@ class Cluster:
 
     def open(self, source, mark="", cluster=CLUSTER):
         return open_repositories(
-            source.destination, source.credentials, self.work, self.clock, mark, cluster=cluster
+            source.destination,
+            source.credentials,
+            self.work,
+            self.clock,
+            mark,
+            cluster=cluster,
+            opener=partial(open_guarded, self.memory),
         )
 
     async def schedule(self, place: Destination | None = None) -> None:

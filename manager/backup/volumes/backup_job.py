@@ -30,6 +30,7 @@ from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.restore_tests import BackupDoubt
 from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.take_over import TakenOver
 from shoal.model.volume_backups import (
     FinishedBackup,
     VolumeBackupRecord,
@@ -260,6 +261,9 @@ def _continues(
     """Whether a volume is that of the record, or was moved here with its data."""
     if (before := record.origin) is None or before.volume != origin.volume:
         return False
+    taken = view.keyed(TakenOver, SCHEDULED)
+    if taken and record.last and record.last.at < taken.created_at and not record.is_restored:
+        return False  # the record is of the old cluster's volume
     replicated = view.keyed(ReplicatedVolume, origin.volume)
     if replicated and record.last and replicated.created_at <= record.last.at:
         return True  # whichever copy is in use, and whenever that was made

@@ -8,7 +8,7 @@ import structlog
 
 from manager.monitoring.alerts.messages import Message, PartlyDelivered, message_of
 from manager.monitoring.alerts.rules import Tracker, settings_of
-from manager.view import View
+from manager.view import View, awaits_take_over
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock, monotonic
 from shoal.model.alerts import AlertChannel
@@ -49,7 +49,9 @@ class Outbox:
                 group.create_task(self._send_to(channel, tracker), name="alerts to a channel")
 
     async def beat(self) -> None:
-        """Call the heartbeat URLs that are due."""
+        """Call the heartbeat URLs that are due, unless they watch the old cluster."""
+        if awaits_take_over(self._view):
+            return
         now, pause = monotonic(), settings_of(self._view).heartbeat
         for channel in self._ready():
             last = self._beats.get(channel.sealed)

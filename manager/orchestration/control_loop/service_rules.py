@@ -19,6 +19,7 @@ from shoal.model.objects import (
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.states import WILL_RETRY, TaskState
+from shoal.model.take_over import PendingTakeOver
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import (
@@ -87,6 +88,14 @@ def service_or_tasks(event: Event, view: View) -> Iterable[str]:
     if isinstance(event.object, Task):
         return (*service_of(event.object), *linked) if task_changed(event) else linked
     return (event.object.id, *linked)
+
+
+@on_change_of(Service, Task, PendingTakeOver)
+def timetable(event: Event, view: View) -> Iterable[str]:
+    """Wake as `service_or_tasks`, and all services when the cluster takes over."""
+    if isinstance(event.object, PendingTakeOver):
+        return all_services(view)
+    return service_or_tasks(event, view)
 
 
 @on_change_of(Service, Task)

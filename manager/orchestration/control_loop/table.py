@@ -144,7 +144,7 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "timetable",
-        service_rules.service_or_tasks,
+        service_rules.timetable,
         service_rules.all_services,
         cron_jobs.decide,
         UPDATE_MESSAGE,

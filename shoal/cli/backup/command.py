@@ -196,7 +196,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
     if not arguments.json:
         return _print(status, volumes)
     print(msgspec.json.encode(msgspec.to_builtins(status) | {"Volumes": volumes}).decode())
-    has_failed = status.overdue or (status.images and status.images.error)
+    has_failed = status.overdue or status.paused or (status.images and status.images.error)
     return 1 if has_failed or (volumes and failing(volumes.volumes)) else 0
 
 
@@ -211,7 +211,8 @@ def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
         print("Schedule: none")
     else:
         print(f"Schedule: {spec.cron}, to {spec.destination.location}, keeping {spec.keep}")
-        print(f"Next:     {status.due_at:%Y-%m-%d %H:%M:%S} UTC")
+        due = "paused" if status.paused else f"{status.due_at:%Y-%m-%d %H:%M:%S} UTC"
+        print(f"Next:     {due}")
     if status.last_at is None:
         print("Last:     never")
     else:
@@ -220,8 +221,8 @@ def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
     image_status.print_images(status.images)
     if volumes is not None:
         print_status(volumes)
-    if status.overdue:
-        raise FailedPrecondition(status.overdue)
+    if status.overdue or status.paused:
+        raise FailedPrecondition(status.overdue or status.paused)
     image_status.check_images(status.images)
     check_volumes(volumes.volumes if volumes is not None else ())
     return 0

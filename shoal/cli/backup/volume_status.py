@@ -149,8 +149,10 @@ def failing(volumes: Iterable[VolumeBackup]) -> list[VolumeBackup]:
 
 def check_volumes(volumes: Iterable[VolumeBackup]) -> None:
     """Raise with the reason for each scheduled volume that has no good backup."""
-    bad = failing(volumes)
+    volumes = failing(volumes)
+    bad = [volume for volume in volumes if not volume.awaits_take_over]
     lines = [f"volume {volume.volume} on {volume.node}: {volume.message}" for volume in bad]
+    lines += {volume.message for volume in volumes if volume.awaits_take_over}
     paused = [volume for volume in bad if volume.state is BackupState.PAUSED]
     for app in sorted({volume.app for volume in paused}):
         restore, fresh = pause_commands(app, sorted({v.volume for v in paused if v.app == app}))

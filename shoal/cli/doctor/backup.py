@@ -8,6 +8,7 @@ from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, warning
 from shoal.model.api.shoal_routes import BACKUP_STATUS
 from shoal.model.backup import BackupStatus
+from shoal.model.take_over import TAKE_OVER_COMMAND
 
 
 def backup(host: CheckedHost) -> Iterable[Finding]:
@@ -18,6 +19,11 @@ def backup(host: CheckedHost) -> Iterable[Finding]:
 
 
 def judge_backup(status: BackupStatus) -> Finding:
+    if status.paused:
+        return warning(
+            "backups are paused until this cluster takes over",
+            f"if the old cluster is gone, run `{TAKE_OVER_COMMAND}`",
+        )
     if status.overdue:
         command = "now" if status.schedule is not None else "FILE"
         return warning(status.overdue, f"take one: `shoal backup {command}`")

@@ -48,7 +48,8 @@ class BackupState(StrEnum):
     DAMAGED = "damaged"
     """A verification or a restore test has failed, or the last backup may be inconsistent."""
     PAUSED = "paused"
-    """The volume is new, and its backups would displace those of an earlier volume."""
+    """The volume is new, and its backups would displace those of an earlier volume; or the
+    cluster has not taken over."""
     UNSCHEDULED = "unscheduled"
     EXCLUDED = "excluded"
 
@@ -97,6 +98,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
         method: how the last backup was taken: `files` or `dump`.
         size: the bytes that the last backup holds; `added` of them were new to the storage.
         restore_test: None if no schedule covers the volume, or from a manager before 0.4.
+        awaits_take_over: it is `paused` with all backups, not because it is new.
     """
 
     app: str
@@ -113,6 +115,7 @@ class VolumeBackup(FullJSON, frozen=True, kw_only=True):
     size: int = 0
     added: int = 0
     restore_test: RestoreTest | None = None
+    awaits_take_over: bool = False
 
 
 class UncoveredData(FullJSON, frozen=True, kw_only=True):
