@@ -14,6 +14,7 @@ from manager.backup.backups import Backups
 from manager.backup.passphrase_notes import what_opens_what
 from manager.backup.status import backup_status, begun_backup
 from manager.store.keyed_changes import put
+from manager.view import awaits_take_over
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -72,7 +73,11 @@ class BackupHandlers:
     async def set_schedule(self, call: Call) -> web.StreamResponse:
         request, changes = await call.body(ScheduleRequest), await self._changes(call)
         schedule.check_request(request, self._now())
-        needs_storage = self._memory.all_keyed(VolumeSchedule) or changes.risk_of(request)
+        needs_storage = (
+            self._memory.all_keyed(VolumeSchedule)
+            or changes.risk_of(request)
+            or awaits_take_over(self._memory)
+        )
         if needs_storage and (relayed := await self._relay(call, request)) is not None:
             return relayed
         async with self._changing:
@@ -152,7 +157,7 @@ class BackupHandlers:
 
     @handles(shoal_routes.TAKE_OVER)
     async def end_pause(self, call: Call) -> web.StreamResponse:
-        await self._write(lambda: take_over.taking_over(self._memory))
+        await self._write(lambda: schedule.taking_over(self._memory, self._now()))
         return call.empty()
 
     async def _write(self, decide: Callable[[], Group]) -> None:

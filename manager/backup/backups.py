@@ -3,6 +3,7 @@
 from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -17,6 +18,8 @@ from shoal.model.backup import BackupSchedule, Verification
 from shoal.model.ids import ClusterID
 
 if TYPE_CHECKING:
+    from manager.backup.files import BackupFiles
+    from manager.backup.guarded_storage import OpenStorage
     from manager.backup.volumes.repositories import Repositories
 
 
@@ -24,10 +27,29 @@ class Backups:
     """Takes and verifies backups on this host."""
 
     def __init__(
-        self, config: HostConfig, kv: KV, data_key: bytes, cluster: ClusterID, clock: Clock
+        self,
+        config: HostConfig,
+        view: View,
+        kv: KV,
+        data_key: bytes,
+        cluster: ClusterID,
+        clock: Clock,
     ) -> None:
         self._config = config
+        self._view = view
         self._source = (kv, data_key, cluster, clock)
+
+    def _opener(self) -> "OpenStorage":
+        """Return the only way in which a manager reaches the places of backups."""
+        from manager.backup.guarded_storage import open_guarded
+
+        return partial(open_guarded, self._view)
+
+    async def _files(self) -> "BackupFiles":
+        await import_in_thread("manager.backup.files")
+        from manager.backup.files import BackupFiles
+
+        return BackupFiles(*self._source, self._opener())
 
     def open_volumes(
         self, source: BackupSource, mark: str
@@ -37,31 +59,28 @@ class Backups:
 
         state, (_, _, cluster, clock) = Path(self._config.state), self._source
         return open_repositories(
-            source.destination, source.credentials, state, clock, mark, cluster=cluster
+            source.destination,
+            source.credentials,
+            state,
+            clock,
+            mark,
+            cluster=cluster,
+            opener=self._opener(),
         )
 
     async def content(self, passphrase: str) -> AsyncIterator[bytes]:
         """Yield a backup file."""
-        await import_in_thread("manager.backup.files")
-        from manager.backup.files import BackupFiles
-
-        async for chunk in BackupFiles(*self._source).content(passphrase):
+        async for chunk in (await self._files()).content(passphrase):
             yield chunk
 
     async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
         """Write a backup to the schedule's destination and return its location."""
-        await import_in_thread("manager.backup.files")
-        from manager.backup.files import BackupFiles
-
-        location = await BackupFiles(*self._source).save(schedule, restored_at)
+        location = await (await self._files()).save(schedule, restored_at)
         return f"{self._config.hostname}:{location}" if location.startswith("/") else location
 
     async def times_at(self, source: BackupSource) -> list[datetime]:
         """Return when this cluster's files at a place were written, the oldest first."""
-        await import_in_thread("manager.backup.files")
-        from manager.backup.files import BackupFiles
-
-        return await BackupFiles(*self._source).times_at(source)
+        return await (await self._files()).times_at(source)
 
     async def verify(self, snapshot: AsyncIterable[bytes], running: View) -> Verification:
         await import_in_thread("manager.backup.verification")

@@ -5,6 +5,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
 from manager.store.encryption import Sealer
@@ -23,6 +24,7 @@ from shoal.model.backup import (
 from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.take_over import PENDING, PendingTakeOver, TakenOver
 
 MAX_KEPT = 10_000
 NO_SCHEDULE = (
@@ -91,15 +93,34 @@ def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
 
 def remove_schedule(view: View) -> Group:
     records = (*view.all_keyed(BackupSchedule), *view.all_keyed(OldPassphrases))
-    return Group((*map(Delete, records), *deselecting(view)), "schedule removed")
+    return Group(
+        (*map(Delete, records), *deselecting(view), *noting_places(view, None)),
+        "schedule removed",
+    )
 
 
 def run_now(view: View, now: datetime) -> Group:
     schedule = view.keyed(BackupSchedule, SCHEDULED)
     if schedule is None:
         raise NotFound(NO_SCHEDULE)
+    check_not_paused(view)
     due = replace(schedule, due_at=min(schedule.due_at, now), error="")
     return Group((Update(due), *requesting_all(view, now)), "backup requested")
+
+
+def taking_over(view: View, now: datetime) -> Group:
+    """End the pause of a cluster from a backup. Paused backups are due now, and not overdue."""
+    if (pending := view.keyed(PendingTakeOver, PENDING)) is None:
+        return Group((), "taken over")
+    changes = [
+        Delete(pending),
+        put(view, TakenOver(id=TakenOver.id_for(SCHEDULED), created_at=now)),
+    ]
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
+    if schedule is not None and paused_place(view) is not None:
+        changes.append(Update(replace(schedule, due_at=now, updated_at=now, error="")))
+        changes += requesting_all(view, now)
+    return Group(tuple(changes), "taken over")
 
 
 def check_passphrase(credentials: Credentials) -> None:

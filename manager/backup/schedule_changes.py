@@ -65,14 +65,28 @@ class ScheduleChanges:
         if any((view.all_keyed(VolumeSchedule), view.all_keyed(ImageBackup))):
             await self._storages.add_passphrase(new)
 
+        unused = new.destination if await self._is_unused(new) else None
+
         def decide() -> Group:
             old, now = self._storages.scheduled(), self._now()
             group = schedule.set_schedule(view, request, self._sealer, now)
             noted = passphrases.remembering(view, self._sealer, old, new, now)
-            return Group((*group.changes, *noted), group.reason)
+            places = take_over.noting_places(view, unused)
+            return Group((*group.changes, *noted, *places), group.reason)
 
         await self._write(decide)
         await self._revoke(passphrases.surplus(view))
+
+    async def _is_unused(self, new: BackupSource) -> bool:
+        """Whether a cluster that awaits the take-over may have this place for itself.
+
+        The files decide, because the old cluster's place may have several names.
+        """
+        present = take_over.paused_place(self._view)
+        if present is not None and storage_name(present) == storage_name(new.destination):
+            return False
+        is_open = take_over.is_read_only(self._view, new.destination)
+        return is_open and not await self._times_at(new)
 
     async def confirm(self, passphrase: str) -> list[str]:
         """Revoke the old passphrases after a confirmed change; return notes."""

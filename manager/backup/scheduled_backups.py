@@ -8,6 +8,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.status import begun_backup, due_at
+from manager.backup.take_over import own_backups_since, paused_place
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.store.commit import Commit
 from manager.store.keyed_changes import put
@@ -24,7 +25,7 @@ _LONGEST_SLEEP = 60.0
 """Maximum sleep, since the wall clock may change meanwhile."""
 
 Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
-"""Takes a backup, given the schedule and the last restore time; returns its location."""
+"""Takes a backup, given the schedule and `own_backups_since`; returns its location."""
 
 
 class Images(Protocol):
@@ -76,7 +77,7 @@ class ScheduledBackups:
         """
         if not self._unstored_result:
             schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
-            if schedule is None:
+            if schedule is None or paused_place(self._memory) is not None:
                 return None
             if (seconds := self._seconds_left(schedule)) <= 0:
                 if self._images is not None:
@@ -111,9 +112,8 @@ class ScheduledBackups:
 
     async def _attempt(self, schedule: BackupSchedule) -> tuple[Change, ...]:
         record = begun_backup(self._memory, SCHEDULED, self._clock.now())
-        cluster = self._memory.cluster()
         try:
-            location = await self._save(schedule, cluster.forced_at if cluster else None)
+            location = await self._save(schedule, own_backups_since(self._memory))
         except ClusterError as error:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)

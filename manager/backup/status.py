@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.backup.images.status import image_status
+from manager.backup.take_over import PAUSED, paused_place
 from manager.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
 from shoal.model.image_backups import ImageBackup
@@ -23,6 +24,8 @@ def due_at(view: View, schedule: BackupSchedule) -> datetime:
 
 def overdue(view: View, now: datetime) -> str:
     """Return a warning if a backup is overdue, otherwise ""."""
+    if paused_place(view) is not None:
+        return ""
     cluster, last = view.cluster(), _newest(view)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
         due = due_at(view, schedule)
@@ -46,6 +49,8 @@ def backup_status(view: View, now: datetime) -> BackupStatus:
         status = replace(status, last_at=last.updated_at, last_location=last.location)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
         return status
+    if paused_place(view) is not None:
+        return replace(status, schedule=schedule.spec, due_at=schedule.due_at, paused=PAUSED)
     due = due_at(view, schedule)
     return replace(
         status, schedule=schedule.spec, due_at=due, is_due=due <= now, error=schedule.error

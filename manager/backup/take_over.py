@@ -7,17 +7,32 @@ Work that two clusters must not both do asks `manager.view.awaits_take_over`, an
 from collections.abc import Sequence
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from manager.backup.storage_names import storage_name
 from manager.view import View
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
-from shoal.model.changes import Delete, Group
+from shoal.model.changes import Change, Update
 from shoal.model.defaults import job_schedule
+from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.shoal_labels import AT_UPDATES
-from shoal.model.take_over import PENDING, PendingTakeOver, TakeOverStatus
+from shoal.model.take_over import (
+    PENDING,
+    TAKE_OVER_COMMAND,
+    PendingTakeOver,
+    TakenOver,
+    TakeOverStatus,
+)
 
+OTHER_PLACE_COMMAND = "shoal backup schedule --to PLACE"
+PAUSED = (
+    "backups are paused, because this cluster was created from a backup and only reads the old"
+    f" cluster's place. If the old cluster is gone, an admin runs `{TAKE_OVER_COMMAND}`. For a"
+    f" rehearsal or a clone, choose an empty place with `{OTHER_PLACE_COMMAND}`"
+)
 _NAMES_SHOWN = 5
 
 
@@ -27,6 +42,16 @@ def is_read_only(view: View, destination: Destination) -> bool:
     return pending is not None and storage_name(destination) not in pending.own_places
 
 
+def check_writable(view: View, destination: Destination) -> None:
+    if is_read_only(view, destination):
+        raise FailedPrecondition(f"nothing was written: {PAUSED}")
+
+
+def check_not_paused(view: View) -> None:
+    if paused_place(view) is not None:
+        raise FailedPrecondition(PAUSED)
+
+
 def paused_place(view: View) -> Destination | None:
     """Return the schedule's place, if backups to it are paused."""
     schedule = view.keyed(BackupSchedule, SCHEDULED)
@@ -34,18 +59,17 @@ def paused_place(view: View) -> Destination | None:
     return place if place is not None and is_read_only(view, place) else None
 
 
-def paused_work(view: View) -> list[str]:
+def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     """Name what is paused in a cluster that awaits the take-over."""
     place = paused_place(view)
     jobs = [
         s.spec.name for s in view.services() if job_schedule(s.spec) not in ("", AT_UPDATES)
     ]
     beats = [c.name for c in view.all_keyed(AlertChannel) if c.kind == ChannelKind.HEARTBEAT]
-    return [
-        *([f"backups to {place.location}"] if place is not None else []),
-        *_named("cron job", jobs),
-        *_named("heartbeat", beats),
-    ]
+    work = [*_named("cron job", jobs), *_named("heartbeat", beats)]
+    if place is not None:
+        work.insert(0, f"backups to {place.location}" if names_place else "backups")
+    return work or ["cron jobs and heartbeats, of which there are none yet"]
 
 
 def _named(kind: str, names: Sequence[str]) -> list[str]:
@@ -82,5 +106,22 @@ def newer_backups(pending: PendingTakeOver, place: str, times: Sequence[datetime
     ]
 
 
-def taking_over(view: View) -> Group:
-    return Group(tuple(map(Delete, view.all_keyed(PendingTakeOver))), "taken over")
+def noting_places(view: View, unused: Destination | None) -> tuple[Change, ...]:
+    """Return the changes to write when the schedule is replaced or removed.
+
+    `unused` is its new place, if no backup of the cluster is there.
+    """
+    if (pending := view.keyed(PendingTakeOver, PENDING)) is None:
+        return ()
+    left = paused_place(view)
+    old = {*pending.old_places, *([storage_name(left)] if left else [])}
+    own = {*pending.own_places, *([storage_name(unused)] if unused else [])} - old
+    noted = replace(pending, old_places=tuple(sorted(old)), own_places=tuple(sorted(own)))
+    return (Update(noted),) if noted != pending else ()
+
+
+def own_backups_since(view: View) -> datetime | None:
+    """Return the last restore or take-over: earlier backups are those of another cluster."""
+    cluster, taken = view.cluster(), view.keyed(TakenOver, SCHEDULED)
+    times = (cluster.forced_at if cluster else None, taken.created_at if taken else None)
+    return max(filter(None, times), default=None)

@@ -27,6 +27,15 @@ class PendingTakeOver(KeyedObject, frozen=True, kw_only=True, gc=False):
     old_places: tuple[str, ...] = ()
 
 
+class TakenOver(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """Until `created_at`, the backups at the schedule's place were the old cluster's.
+
+    Keyed by `SCHEDULED`.
+    """
+
+    table = "taken-over"
+
+
 class TakeOverStatus(FullJSON, frozen=True, kw_only=True):
     """The response of `GET /shoal/v1/take-over`.
 

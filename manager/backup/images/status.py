@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
 
+from manager.backup.take_over import paused_place
 from manager.view import View
 from shoal.model.apps.names import built_image_name
 from shoal.model.apps.project_binds import is_data_image, is_uploaded
@@ -87,7 +88,7 @@ def image_status(view: View) -> ImageBackupStatus | None:
         stored=len(record.stored),
         unsaved_apps=owners_of(needed, set(record.unsaved)),
         lacks_restic=record.lacks_restic,
-        error=record.error,
+        error="" if paused_place(view) else record.error,  # it was the old cluster's
     )
 
 

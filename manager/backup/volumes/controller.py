@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime, timedelta
 from functools import partial
 
+from manager.backup.take_over import paused_place
 from manager.backup.volumes.backup_job import BackupJob
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
@@ -62,10 +63,12 @@ class VolumeBackups:
             return 0.0
         restores = [restore for restore in view.all_keyed(AppRestore) if not restore.has_ended]
         reserved = {name for restore in restores for name in _repositories(restore)}
+        is_paused = paused_place(view) is not None
         able = [
             volume
             for volume in covered
             if volume.name not in reserved and not is_lost(view.node(volume.node_id))
+            if not is_paused
         ]
         tests = self._due_tests(covered, restores, now)
         goes_on = self._tested is not None and any(_is_same(self._tested, v) for v in tests)

@@ -12,6 +12,7 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from weakref import WeakValueDictionary
 
+from manager.backup.guarded_storage import OpenStorage
 from manager.backup.volumes.image_repository import ImageRepository
 from manager.backup.volumes.repository import Repository, WrongPassphrase
 from manager.backup.volumes.repository_files import (
@@ -22,6 +23,7 @@ from manager.backup.volumes.repository_files import (
     RepositoryFiles,
 )
 from shoal.common.backup import s3
+from shoal.common.backup.file_names import prefix_of, short_id
 from shoal.common.backup.storage import Storage, open_storage
 from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
@@ -46,6 +48,7 @@ async def open_repositories(
     mark: str = "",
     *,
     cluster: str = "",
+    opener: OpenStorage = open_storage,
 ) -> AsyncIterator["Repositories"]:
     """Open a destination. `state` is this host's state directory.
 
@@ -54,7 +57,7 @@ async def open_repositories(
     the cluster whose repository of apps is used.
     """
     passphrase = _normalized(credentials.passphrase)
-    async with open_storage(destination, credentials, clock) as storage:
+    async with opener(destination, credentials, clock) as storage:
         repositories = Repositories(storage, destination.location, passphrase, state, cluster)
         if mark:
             await repositories.check_mark(mark)
@@ -81,7 +84,7 @@ class Repositories:
         self._location = location.rstrip("/")
         self._passphrase = passphrase
         self._state = state
-        self._cluster = cluster[:12]
+        self._cluster = short_id(cluster)
 
     async def mark(self) -> str:
         """Return the random ID of this destination; write one if it has none."""
@@ -160,7 +163,7 @@ class Repositories:
     def images(self) -> ImageRepository:
         """Return the cluster's images. Their repository is created with the first one."""
         files = RepositoryFiles(self._storage, self._cluster, APPS)
-        prefix = f"shoal-{self._cluster}-"
+        prefix = prefix_of(self._cluster)
         return ImageRepository(self._of_files(files), self._storage, files.folder, prefix)
 
     async def _all(self) -> list[RepositoryFiles]:

@@ -7,6 +7,7 @@ from datetime import datetime
 import structlog
 from msgspec.structs import replace
 
+from manager.backup.take_over import paused_place
 from manager.backup.volumes.catalog import saved_of_app
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
@@ -74,6 +75,7 @@ class RestoreTests:
     def due(self, volumes: Sequence[AppVolume], now: datetime) -> list[AppVolume]:
         """Return the volumes to test: the requested ones, and then the longest due."""
         view, noticed = self._view, {}
+        is_paused = paused_place(view) is not None
         order: dict[AppVolume, tuple[bool, datetime]] = {}
         for volume, last in _testable(view, volumes):
             key = volume.key, last.storage, images_of(view, volume)
@@ -81,7 +83,7 @@ class RestoreTests:
             at = next_test_at(view, volume, last, noticed[key], now)
             if is_test_requested(view, volume):
                 order[volume] = False, at
-            elif at <= now and not is_lost(view.node(volume.node_id)):
+            elif at <= now and not is_paused and not is_lost(view.node(volume.node_id)):
                 order[volume] = True, at
         self._noticed = noticed
         return sorted(order, key=order.__getitem__)

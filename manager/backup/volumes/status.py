@@ -6,13 +6,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
+from manager.backup.take_over import PAUSED, paused_place
 from manager.backup.volumes.coverage import (
     AppVolume,
     all_volumes,
     uncovered_data,
     volumes_of_app,
 )
-from manager.backup.volumes.restore_test_state import distrust, restore_test_status
+from manager.backup.volumes.restore_test_state import distrust, failed_test, restore_test_status
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
@@ -137,6 +138,10 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
     if (schedule := schedule_of(view)) is None or not schedule.covers(volume.app):
         return status
     status = replace(status, restore_test=restore_test_status(view, volume, last))
+    if paused_place(view) is not None:
+        if last is not None and (reason := failed_test(view, volume, last)):
+            return replace(status, state=BackupState.DAMAGED, message=reason)
+        return replace(status, state=BackupState.PAUSED, message=PAUSED, awaits_take_over=True)
     due = due_at(schedule, record, now)
     is_busy = due <= now or record.started_at is not None
     if is_busy and is_lost(view.node(volume.node_id)):

@@ -22,6 +22,7 @@ from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
+from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.orchestration.scheduler.volume_holds import HELD, UNRESTORED
 from manager.view import View, is_stopped
@@ -78,6 +79,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *canary_problems(view, facts, troubled),
         *services_at_max(view, facts, troubled),
         *cluster.store_problems(view, facts, full),
+        *pending_take_over(view),
         *cluster.backup_problems(view, facts),
         *volume_backups.backup_risks(view, facts),
         *failed_restores(view),

@@ -61,6 +61,8 @@ def backup_risks(view: View, facts: Facts) -> Iterator[Problem]:
     for volume in all_volumes(view):
         if not is_lost(view.node(volume.node_id)):  # that node's problem covers it
             status = volume_status(view, volume, facts.now)
+            if status.awaits_take_over:  # that is one problem
+                continue
             group = by_app[volume.app] if status.state in _TITLES else by_state[status.state]
             group.append(status)
     if unscheduled := by_state[BackupState.UNSCHEDULED]:

@@ -4,6 +4,8 @@ Pure. Runs when a service or its tasks change, after `job_modes`, which creates 
 tasks. Runs never overlap: the next starts at the first scheduled time after the last one ended.
 Runs missed without a leader cause one catch-up run. The next run time is shown in the service's
 update status, marked completed so that clients do not wait.
+
+Until a cluster from a backup has taken over, no run starts, and none is caught up afterwards.
 """
 
 import re
@@ -11,17 +13,19 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.new_tasks import iteration_of
-from manager.view import View, is_stopped
+from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
+from manager.view import View, awaits_take_over, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import JobStatus, Service, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import UpdateState
+from shoal.model.states import TaskState, UpdateState
+from shoal.model.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
 from shoal.model.validate.spec_errors import invalid
 
+_PAUSED = f"paused until `{TAKE_OVER_COMMAND}`"
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
 _NICKNAMES = {
     "@hourly": "0 * * * *",
@@ -89,16 +93,19 @@ def why_no_schedule(schedule: str, now: datetime) -> str:
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Start one job's next run if it is due; otherwise return when it will be."""
-    del ids
     service = view.service(ServiceID(key))
     schedule = job_schedule(service.spec) if service is not None else ""
     if service is None or not schedule:
         return NOTHING
+    if has_run_of_old_cluster(view, service):
+        return _drop_run(TaskMaker(view, service, now, ids))
     if _is_under_way(view, service) or is_stopped(view, service):
         return NOTHING
     if schedule == AT_UPDATES:
         has_run = (service.job_status or JobStatus()).last_execution is not None
         return NOTHING if has_run else _write_message(service, "runs at its next update", now)
+    if awaits_take_over(view):
+        return _write_message(service, _PAUSED, now)
     due = next_run(schedule, _last_end_or_change(view, service, now))
     if due is None:
         return _write_message(service, f"{schedule} is never due again", now)
@@ -110,6 +117,27 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     status = _status("runs as scheduled", now)
     changed = replace(service, job_status=begun, update_status=status, updated_at=now)
     return Decision(groups=(Group((Update(changed),), reason=f"{schedule} is due"),))
+
+
+def has_run_of_old_cluster(view: View, service: Service) -> bool:
+    """Whether a cron job's last run is from the backup that this cluster was created from."""
+    pending = view.keyed(PendingTakeOver, PENDING)
+    if pending is None or job_schedule(service.spec) in ("", AT_UPDATES):
+        return False
+    began = (service.job_status or JobStatus()).last_execution
+    return began is not None and began <= max(pending.created_at, pending.backup_taken_at)
+
+
+def _drop_run(make: TaskMaker) -> Decision:
+    """Make it a job that has not run yet, so that no slot or new node repeats the run."""
+    service, reason = make.service, "the run was the old cluster's"
+    groups = tuple(
+        Group((make.remove(task, reason),), reason)
+        for task in make.view.tasks_of_service(service.id)
+        if task.wanted and task.status.state is not TaskState.COMPLETE
+    )
+    unrun = replace(service, job_status=JobStatus(iteration=iteration_of(service) + 1))
+    return Decision(groups=groups or (Group((Update(unrun),), reason),))
 
 
 def _is_under_way(view: View, service: Service) -> bool:
@@ -125,7 +153,7 @@ def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime
     That is the end of the last run, or the user's last change of the service if that is later.
     A change by the user clears the update status; `decide` writes it again at once.
     """
-    if service.update_status is None:
+    if service.update_status is None or service.update_status.message == _PAUSED:
         return now
     ends = [task.status.timestamp for task in view.tasks_of_service(service.id) if task.ended]
     return max(service.update_status.started_at, max(ends, default=service.created_at))

@@ -21,7 +21,7 @@ def add_commands(commands: Subcommands) -> None:
     parser = commands.add_parser("take-over", help=text, description=text)
     add_yes_argument(parser)
     add_connection_arguments(parser)
-    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _run))
+    parser.set_defaults(action=lambda arguments: run_with_client(arguments, run))
 
 
 async def take_over(client: Client) -> None:
@@ -42,15 +42,14 @@ async def _status(client: Client) -> TakeOverStatus:
 
 
 def _paused(status: TakeOverStatus) -> list[str]:
-    work = status.paused or ("cron jobs and heartbeats that are added later",)
-    return [printable(f"Paused: {each}") for each in work]
+    return [printable(f"Paused: {work}") for work in status.paused]
 
 
 def _warnings(status: TakeOverStatus) -> list[str]:
     return [printable(f"warning: {warning}.") for warning in status.warnings]
 
 
-async def _run(client: Client, arguments: argparse.Namespace) -> int:
+async def run(client: Client, arguments: argparse.Namespace) -> int:
     if not (status := await _status(client)).is_pending:
         print("Nothing is paused: this cluster has nothing to take over.")
         return 0

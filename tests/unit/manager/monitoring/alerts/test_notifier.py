@@ -30,8 +30,10 @@ from shoal.model.alerts import AlertChannel, AlertSilence
 from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.audit import Selection
+from shoal.model.changes import Create, Delete
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.builders import make_service
 from tests.controllers import run_controller
 from tests.simulation.virtual_time import VirtualClock
@@ -301,3 +303,17 @@ async def test_only_the_last_resolved_alerts_are_kept() -> None:
         assert len(lab.status.alerts) == KEPT_RESOLVED + 1
         await lab.configuration.remove_channel("webhook")
         assert {alert.state for alert in lab.status.alerts} == {"resolved"}
+
+
+async def test_cluster_hides_no_trouble_of_the_old_one_before_it_takes_over() -> None:
+    async with alerting() as lab:
+        await lab.sent_during(60, CRASH)
+        now, identity = lab.manager.clock.now(), PendingTakeOver.id_for(PENDING)
+        pending = PendingTakeOver(id=identity, created_at=now, backup_taken_at=now)
+        await lab.manager.write(Create(pending))
+        await lab.add("heartbeat")
+        sent = [*await lab.sent_during(100, STORE), *await lab.sent_during(100)]
+        assert ([message.cause for message in sent], lab.beats) == (["store", "store"], 0)
+        await lab.manager.write(Delete(lab.manager.memory.find(identity)))
+        await lab.sent_during(10)
+        assert lab.beats == 1

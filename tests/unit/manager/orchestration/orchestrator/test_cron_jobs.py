@@ -14,6 +14,7 @@ from shoal.model.shoal_labels import JOB_SCHEDULE
 from shoal.model.spec.service import ReplicatedJob, ServiceMode, ServiceSpec
 from shoal.model.states import TaskState as S
 from shoal.model.states import UpdateState
+from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.builders import START, make_cluster, make_node, make_service, make_spec
 from tests.properties.world import World
 
@@ -163,3 +164,50 @@ def test_update_schedule_runs_job_only_after_an_update() -> None:
     there.put(changed_service(there.tables, service(there), update, START))
     there.settle(timedelta(minutes=5))
     assert len(runs(there)) == 1
+
+
+def pause(there: World) -> str:
+    identity = PendingTakeOver.id_for(PENDING)
+    there.put(PendingTakeOver(id=identity, created_at=there.now, backup_taken_at=there.now))
+    return identity
+
+
+def test_runs_missed_before_the_take_over_are_skipped() -> None:
+    there = world("*/20 * * * *")
+    there.decide()
+    identity = pause(there)
+    there.wait(60 * 130)
+    there.settle(timedelta(minutes=5))
+    assert (runs(there), message(there)) == ([], "paused until `shoal cluster take-over`")
+    there.drop(identity)
+    there.settle(timedelta(minutes=15))
+    assert runs(there) == [140]
+
+
+@pytest.mark.parametrize("is_task_kept", [True, False])
+def test_run_of_the_old_cluster_is_not_repeated(is_task_kept: bool) -> None:
+    there = world("*/20 * * * *")
+    there.decide()
+    there.wait(60 * 20)
+    for _ in range(3):
+        there.decide()
+    (task,) = there.tables.tasks()
+    if not is_task_kept:
+        there.drop(task.id)
+    identity = pause(there)
+    there.settle(timedelta(minutes=1))
+    there.drop(identity)
+    there.settle(timedelta(minutes=1))
+    assert runs(there) == []
+
+
+def test_forced_update_runs_a_paused_job() -> None:
+    there = world("*/20 * * * *")
+    pause(there)
+    there.wait(60)
+    before = service(there).spec
+    forced = replace(before, task_template=replace(before.task_template, force_update=1))
+    update = ServiceUpdate(spec=forced, version=0)
+    there.put(changed_service(there.tables, service(there), update, there.now))
+    there.settle()
+    assert runs(there) == [1]

@@ -136,10 +136,10 @@ function BackUp({
   status: VolumeBackupStatus;
   reload: () => void;
 }) {
-  if (!status.Cron || !status.Volumes.length) return null;
+  if (!status.Cron || status.Volumes.every(({ AwaitsTakeOver }) => AwaitsTakeOver)) return null;
   return (
     <>
-      {status.Volumes.some(({ State }) => State === "paused") && (
+      {status.Volumes.some(({ State, AwaitsTakeOver }) => State === "paused" && !AwaitsTakeOver) && (
         <ActionButton
           label="Resume backups"
           needs="deployer"

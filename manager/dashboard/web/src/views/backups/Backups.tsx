@@ -22,6 +22,7 @@ import {
 } from "@/ui";
 import { AppChoice, chosenApps } from "@/views/apps/AppChoice";
 import { StorageFields, storageOf } from "./storage";
+import { TakeOver } from "./TakeOver";
 import { useVolumeBackups, VolumeStates } from "./VolumeStates";
 
 const SCHEDULE = "/shoal/v1/backup/schedule";
@@ -45,6 +46,7 @@ export default function Backups() {
   );
   return (
     <Page title="Backups">
+      <TakeOver reload={reload} />
       <Loaded from={status}>
         {(data) => <Schedule status={data} selection={selection} reload={reload} />}
       </Loaded>
@@ -74,7 +76,7 @@ interface ScheduleProps {
 }
 
 function Schedule({ status, selection, reload }: ScheduleProps) {
-  const { Schedule: spec, LastAt, DueAt, IsDue, Overdue } = status;
+  const { Schedule: spec, LastAt, DueAt, IsDue, Overdue, Paused } = status;
   const save = async (fields: FormData) => {
     if (fields.get("Passphrase") !== fields.get("Again")) throw new Error("The two passphrases differ.");
     const { Destination, Credentials } = storageOf(fields);
@@ -143,7 +145,7 @@ function Schedule({ status, selection, reload }: ScheduleProps) {
                 selection && (selection.Apps.join(", ") || "All apps")
               ),
             "Last backup": LastAt ? <Ago time={LastAt} /> : "never",
-            Next: IsDue ? "now" : <Ago time={DueAt} />,
+            Next: Paused ? <Badge tone="warn">paused</Badge> : IsDue ? "now" : <Ago time={DueAt} />,
             "Cluster backups kept": spec.Keep,
             "Volume backups kept":
               selection &&

@@ -93,11 +93,14 @@ export function VolumeStates({ status, withApps }: { status: VolumeBackupStatus;
     sort: ({ Volume }) => Volume,
     cell: ({ Volume }) => Volume,
   };
+  const paused = status.Volumes.find(({ AwaitsTakeOver }) => AwaitsTakeOver);
   const troubled = status.Volumes.filter(
-    ({ State, Message }) => Message && ["failed", "overdue", "damaged", "paused"].includes(State),
+    ({ State, Message, AwaitsTakeOver }) =>
+      Message && !AwaitsTakeOver && ["failed", "overdue", "damaged", "paused"].includes(State),
   );
   return (
     <>
+      {paused && !withApps && <Notice tone="warn">{sentence(paused.Message)}</Notice>}
       {troubled.map(({ Volume, State, Message }) => (
         <Notice tone={STATES[State][0]}>
           <strong>{Volume}:</strong> {sentence(Message)}
