@@ -105,9 +105,13 @@ def _node_images(m: ManagerParts) -> "ImageTransfer":
 
 def _backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.saving import ImageBackups
+    from manager.backup.images.verification import ImageVerifier
 
     images = ImageBackups(m.memory, c.commit, _storages(m), _node_images(m), m.clock)
-    return ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock, images).reconcile
+    verify = ImageVerifier(m.memory, c.commit, _storages(m), m.clock).verify
+    return ScheduledBackups(
+        m.memory, c.commit, m.env.save_backup, m.clock, images, verify
+    ).reconcile
 
 
 def _image_recovery(m: ManagerParts, c: Context) -> Reconcile:
@@ -295,7 +299,11 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         _backups,
         woken_by=(BackupSchedule, Cluster),
         needed_if=_has_backup_schedule,
-        imports=("manager.backup.images.saving", "manager.images.transfer"),
+        imports=(
+            "manager.backup.images.saving",
+            "manager.backup.images.verification",
+            "manager.images.transfer",
+        ),
     ),
     Controller(
         "image recovery",

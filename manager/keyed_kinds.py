@@ -39,9 +39,10 @@ from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
-from shoal.model.backup_passphrases import OldPassphrases
+from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
+from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
     AcmeAccount,
     Certificate,
@@ -58,6 +59,7 @@ from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.sidecars import NamespaceOwners
@@ -182,6 +184,9 @@ KINDS = (
     Kind(OldPassphrases, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(LastBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # <scheduled or manual>
     Kind(PendingTakeOver, Owner.CLUSTER, Lifetime.CUSTOM),  # pending
+    Kind(FormerSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(RequestedBackups, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(ImageVerification, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(TakenOver, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageRecoveryFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled

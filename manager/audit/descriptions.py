@@ -35,10 +35,12 @@ from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import LastBackup
+from shoal.model.backup_passphrases import FormerSchedule
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
+from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import (
@@ -54,6 +56,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
 from shoal.model.spec_differences import differing_fields
@@ -118,6 +121,9 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | ImageBackup()
                 | ImageRecoveryFailure()
                 | TakenOver()
+                | FormerSchedule()
+                | RequestedBackups()
+                | ImageVerification()
             ):
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():

@@ -4,6 +4,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shoal.model.backup import Destination
 from shoal.model.objects import KeyedObject
 
 REVOKE_FLAG = "--drop-old-passphrases"
@@ -31,3 +32,15 @@ class OldPassphrases(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     table = "old-backup-passphrases"
     passphrases: tuple[OldPassphrase, ...]
+
+
+class FormerSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The schedule that was turned off, until there is a new one; keyed by `SCHEDULED`.
+
+    Attributes:
+        sealed: its passphrase, encrypted with the data key. Its S3 keys are not kept.
+    """
+
+    table = "former-backup-schedule"
+    destination: Destination
+    sealed: bytes

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 
 import structlog
 from msgspec.structs import replace
@@ -11,7 +11,7 @@ from manager.backup.volumes.catalog import run_id, saved_of_app, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.other_files import with_other_files
-from manager.backup.volumes.repository import Repository, RepositoryDamaged
+from manager.backup.volumes.repository import VERIFY_EVERY, Repository, RepositoryDamaged
 from manager.backup.volumes.repository_retention import REQUESTED, expired
 from manager.backup.volumes.restore_test_state import failed_test
 from manager.backup.volumes.status import (
@@ -40,8 +40,7 @@ from shoal.model.volume_backups import (
 
 _log = structlog.get_logger(__name__)
 
-VERIFY_EVERY = PRUNE_EVERY = timedelta(hours=23)
-"""Less than a day, so that each backup of a daily schedule is followed by both."""
+PRUNE_EVERY = VERIFY_EVERY
 _MAX_HOURS = 24
 _FAILURES_BEFORE_PRUNING = 1
 

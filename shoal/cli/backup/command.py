@@ -17,7 +17,6 @@ from shoal.model.api.shoal_routes import (
     BACKUP_CREATE,
     BACKUP_RUN,
     BACKUP_STATUS,
-    BACKUP_UNSCHEDULE,
     BACKUP_VERIFY,
 )
 from shoal.model.api.volume_backups import VolumeBackupStatus
@@ -201,7 +200,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
-    await client.send("DELETE", BACKUP_UNSCHEDULE.path())
+    await schedule_change.turn_off(client)
     print("No backups are scheduled.")
     return 0
 

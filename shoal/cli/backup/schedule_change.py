@@ -3,6 +3,7 @@
 import argparse
 import os
 import sys
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -17,6 +18,7 @@ from shoal.model.api.shoal_routes import (
     BACKUP_SCHEDULE,
     BACKUP_SCHEDULE_CHANGE,
     BACKUP_STATUS,
+    BACKUP_UNSCHEDULE,
 )
 from shoal.model.backup import (
     BackupStatus,
@@ -25,7 +27,7 @@ from shoal.model.backup import (
     ScheduleSpec,
 )
 from shoal.model.backup_passphrases import REVOKE_FLAG
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import ClusterError, FailedPrecondition
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -125,6 +127,21 @@ async def apply(client: Client, change: ScheduleChange) -> BackupStatus:
     for note in changed.notes:
         print(printable(f"{note}."), file=sys.stderr)
     return changed.status
+
+
+async def turn_off(client: Client) -> None:
+    """Remove the schedule, and warn if that hides the problem of an unrevoked passphrase."""
+    notes: tuple[str, ...] = ()
+    with suppress(ClusterError):  # there is no schedule, or the manager is older
+        notes = (await _send(client, ScheduleChange(dry_run=True))).notes
+    await client.send("DELETE", BACKUP_UNSCHEDULE.path())
+    if notes:
+        print(
+            "warning: an old passphrase is not revoked, and some backups open only with it or"
+            " only with the new one: keep both. `shoal status` has the details once there is a"
+            " schedule again.",
+            file=sys.stderr,
+        )
 
 
 async def revoke(client: Client, arguments: argparse.Namespace) -> int:
