@@ -137,7 +137,7 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_UNSCHEDULE)
     async def remove_schedule(self, call: Call) -> web.StreamResponse:
-        await self._write(lambda: schedule.remove_schedule(self._memory))
+        await (await self._changes(call)).remove()
         return call.empty()
 
     @handles(shoal_routes.BACKUP_RUN)

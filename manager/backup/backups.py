@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from manager.backup.requested_files import wanted_files
 from manager.store.kv import KV
 from manager.view import View
 from shoal.common.aio.late_imports import import_in_thread
@@ -75,7 +76,8 @@ class Backups:
 
     async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
         """Write a backup to the schedule's destination and return its location."""
-        location = await (await self._files()).save(schedule, restored_at)
+        wanted = wanted_files(self._view, self._source[-1].now())
+        location = await (await self._files()).save(schedule, restored_at, wanted)
         return f"{self._config.hostname}:{location}" if location.startswith("/") else location
 
     async def times_at(self, source: BackupSource) -> list[datetime]:

@@ -1,6 +1,6 @@
 """Creates backup files and prunes old scheduled ones at their destination."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Container
 from datetime import datetime
 
 import msgspec
@@ -42,10 +42,16 @@ class BackupFiles:
     def content(self, passphrase: str) -> AsyncIterator[bytes]:
         return encrypt(take_snapshot(self._kv, self._data_key, self._clock.now()), passphrase)
 
-    async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
+    async def save(
+        self,
+        schedule: BackupSchedule,
+        restored_at: datetime | None,
+        wanted: Container[str] = (),
+    ) -> str:
         """Write a backup, then delete this cluster's oldest ones; return its location.
 
         Files from before a restore or take-over are kept: the operator may want another one.
+        So are the `wanted` ones.
         """
         opened = Sealer(self._data_key).open(schedule.sealed, schedule.id)
         credentials = msgspec.json.decode(opened, type=Credentials)
@@ -55,7 +61,8 @@ class BackupFiles:
             await storage.write(name, self.content(credentials.passphrase))
             others = set(map(self._name, await self._times(storage))) - {name}
             for old in sorted(others, reverse=True)[schedule.spec.keep - 1 :]:
-                if restored_at is None or old >= self._name(restored_at):
+                is_own = restored_at is None or old >= self._name(restored_at)
+                if is_own and old not in wanted:
                     await _delete_if_allowed(storage, old)
         return f"{destination.location.rstrip('/')}/{name}"
 

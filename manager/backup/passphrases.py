@@ -11,8 +11,8 @@ from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import SCHEDULED
-from shoal.model.backup_passphrases import OldPassphrase, OldPassphrases
+from shoal.model.backup import SCHEDULED, Credentials, Destination
+from shoal.model.backup_passphrases import FormerSchedule, OldPassphrase, OldPassphrases
 from shoal.model.changes import Change, Delete
 
 MOST_KEPT = 8
@@ -50,6 +50,24 @@ def remembering(
         until=now,
     )
     return _storing(view, (*others, replaced), now)
+
+
+def turning_off(view: View, sealer: Sealer, old: BackupSource | None) -> tuple[Change, ...]:
+    """Return the changes that keep a removed schedule's passphrase, to compare the next one."""
+    if old is None:
+        return ()
+    identity = FormerSchedule.id_for(SCHEDULED)
+    sealed = sealer.seal(old.credentials.passphrase.encode(), identity)
+    return (put(view, FormerSchedule(id=identity, destination=old.destination, sealed=sealed)),)
+
+
+def former_at(view: View, sealer: Sealer, place: Destination) -> BackupSource | None:
+    """Return the schedule that was turned off, without S3 keys, if it wrote to this place."""
+    former = view.keyed(FormerSchedule, SCHEDULED)
+    if former is None or storage_name(former.destination) != storage_name(place):
+        return None
+    credentials = Credentials(passphrase=sealer.open(former.sealed, former.id).decode())
+    return BackupSource(destination=former.destination, credentials=credentials)
 
 
 def forgetting(view: View, gone: Sequence[OldPassphrase], now: datetime) -> tuple[Change, ...]:

@@ -5,6 +5,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.backup.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
@@ -21,7 +22,6 @@ from shoal.model.backup import (
     ScheduleRequest,
     ScheduleSpec,
 )
-from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.take_over import PENDING, PendingTakeOver, TakenOver
@@ -92,7 +92,7 @@ def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
 
 
 def remove_schedule(view: View) -> Group:
-    records = (*view.all_keyed(BackupSchedule), *view.all_keyed(OldPassphrases))
+    records = view.all_keyed(BackupSchedule)
     return Group(
         (*map(Delete, records), *deselecting(view), *noting_places(view, None)),
         "schedule removed",
@@ -105,7 +105,9 @@ def run_now(view: View, now: datetime) -> Group:
         raise NotFound(NO_SCHEDULE)
     check_not_paused(view)
     due = replace(schedule, due_at=min(schedule.due_at, now), error="")
-    return Group((Update(due), *requesting_all(view, now)), "backup requested")
+    return Group(
+        (Update(due), requesting(view), *requesting_all(view, now)), "backup requested"
+    )
 
 
 def taking_over(view: View, now: datetime) -> Group:

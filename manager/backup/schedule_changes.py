@@ -12,8 +12,8 @@ from shoal.common.clock import Clock
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import ScheduleRequest
-from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrase
-from shoal.model.changes import Group
+from shoal.model.backup_passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrase
+from shoal.model.changes import Delete, Group
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.image_backups import ImageBackup
 from shoal.model.take_over import PendingTakeOver
@@ -47,7 +47,22 @@ class ScheduleChanges:
         return request
 
     def risk_of(self, request: ScheduleRequest) -> str:
-        return passphrases.risk_of(self._storages.scheduled(), _source(request))
+        return passphrases.risk_of(self._replaced_by(_source(request)), _source(request))
+
+    def _replaced_by(self, new: BackupSource) -> BackupSource | None:
+        """Return the schedule; without one, that which was turned off at the same place."""
+        present = self._storages.scheduled()
+        return present or passphrases.former_at(self._view, self._sealer, new.destination)
+
+    async def remove(self) -> None:
+        """Remove the schedule. Its passphrases are kept for the next one."""
+
+        def decide() -> Group:
+            group, present = schedule.remove_schedule(self._view), self._storages.scheduled()
+            kept = passphrases.turning_off(self._view, self._sealer, present)
+            return Group((*group.changes, *kept), group.reason)
+
+        await self._write(decide)
 
     async def signs_of_old_cluster(self, pending: PendingTakeOver) -> list[str]:
         """Return warnings if the schedule's place has later backups than the restored one."""
@@ -62,20 +77,28 @@ class ScheduleChanges:
     async def set(self, request: ScheduleRequest) -> None:
         """Store a schedule. The passphrase that it replaces still opens what it did."""
         view, new = self._view, _source(request)
-        if any((view.all_keyed(VolumeSchedule), view.all_keyed(ImageBackup))):
+        if self._storages.scheduled() is None:
+            await self._add_to_former_repositories(new)
+        elif any((view.all_keyed(VolumeSchedule), view.all_keyed(ImageBackup))):
             await self._storages.add_passphrase(new)
 
         unused = new.destination if await self._is_unused(new) else None
 
         def decide() -> Group:
-            old, now = self._storages.scheduled(), self._now()
+            old, now = self._replaced_by(new), self._now()
             group = schedule.set_schedule(view, request, self._sealer, now)
             noted = passphrases.remembering(view, self._sealer, old, new, now)
             places = take_over.noting_places(view, unused)
-            return Group((*group.changes, *noted, *places), group.reason)
+            former = map(Delete, view.all_keyed(FormerSchedule))
+            return Group((*group.changes, *noted, *places, *former), group.reason)
 
         await self._write(decide)
         await self._revoke(passphrases.surplus(view))
+
+    async def _add_to_former_repositories(self, new: BackupSource) -> None:
+        if (old := self._replaced_by(new)) is not None and passphrases.risk_of(old, new):
+            async with self._storages.open(new) as repositories:
+                await repositories.add_passphrase(old.credentials.passphrase)
 
     async def _is_unused(self, new: BackupSource) -> bool:
         """Whether a cluster that awaits the take-over may have this place for itself.

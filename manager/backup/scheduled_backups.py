@@ -7,6 +7,7 @@ from typing import Protocol
 import structlog
 from msgspec.structs import replace
 
+from manager.backup.requested_files import noting_file
 from manager.backup.status import begun_backup, due_at
 from manager.backup.take_over import own_backups_since, paused_place
 from manager.orchestration.orchestrator.cron_jobs import next_run
@@ -26,6 +27,8 @@ _LONGEST_SLEEP = 60.0
 
 Save = Callable[[BackupSchedule, datetime | None], Awaitable[str]]
 """Takes a backup, given the schedule and `own_backups_since`; returns its location."""
+Verify = Callable[[], Awaitable[bool]]
+"""Verifies the images' repository when that is due; returns whether it is intact."""
 
 
 class Images(Protocol):
@@ -61,12 +64,14 @@ class ScheduledBackups:
         save: Save,
         clock: Clock,
         images: Images | None = None,
+        verify_images: Verify | None = None,
     ) -> None:
         self._memory = memory
         self._commit = commit
         self._save = save
         self._clock = clock
         self._images = images
+        self._verify_images = verify_images
         self._unstored_result: tuple[Change, ...] = ()
 
     async def reconcile(self) -> float | None:
@@ -118,12 +123,14 @@ class ScheduledBackups:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
         _log.info("backup taken", location=location)
-        if self._images is not None:
+        is_intact = self._verify_images is None or await self._verify_images()
+        if self._images is not None and is_intact:  # else an old image may be the only good one
             await self._images.expire()
         now = self._clock.now()
         return (
             Update(replace(schedule, updated_at=now, due_at=_next(schedule, now), error="")),
             put(self._memory, replace(record, location=location)),
+            *noting_file(self._memory, location, now),
         )
 
 

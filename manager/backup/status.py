@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.backup.images.status import image_status
+from manager.backup.images.status import image_status, verification_of
 from manager.backup.take_over import PAUSED, paused_place
 from manager.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
@@ -29,9 +29,9 @@ def overdue(view: View, now: datetime) -> str:
     cluster, last = view.cluster(), _newest(view)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
         due = due_at(view, schedule)
-        images = view.keyed(ImageBackup, SCHEDULED)
-        uploading_until = images.busy_until if images is not None else None
-        if not schedule.error and now < max(due, uploading_until or due) + GRACE:
+        images = (view.keyed(ImageBackup, SCHEDULED), verification_of(view))
+        busy_until = [each.busy_until for each in images if each and each.busy_until]
+        if not schedule.error and now < max([due, *busy_until]) + GRACE:
             return ""
         why = schedule.error or "the leader has not taken it"
         return f"the backup of {due:%Y-%m-%d %H:%M} UTC is overdue: {why}"

@@ -22,6 +22,7 @@ from manager.backup.files import BackupFiles
 from manager.backup.guarded_storage import open_guarded
 from manager.backup.images.recovery import ImageRecovery
 from manager.backup.images.saving import ImageBackups
+from manager.backup.images.verification import ImageVerifier
 from manager.backup.schedule import run_now, set_schedule
 from manager.backup.scheduled_backups import ScheduledBackups
 from manager.backup.status import backup_status
@@ -120,6 +121,7 @@ class Cluster:
             lambda schedule, _: files.save(schedule, self.restored_at),
             self.clock,
             ImageBackups(*self.parts),
+            ImageVerifier(self.memory, commit, self.storages, self.clock).verify,
         )
 
     def open(self, source, mark="", cluster=CLUSTER):
@@ -319,3 +321,19 @@ async def test_images_are_stored_expired_and_fetched_in_s3(tmp_path: Path) -> No
             cluster.node.blobs.clear()
             await cluster.recover()
             assert digest in cluster.node.blobs
+
+
+@pytest.mark.release
+async def test_damaged_repository_is_a_problem_until_it_is_replaced(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        await cluster.deploy(cluster.node.build(b"one"))
+        assert not (await cluster.back_up()).error
+        (folder,) = cluster.place.glob("apps/*")
+        next(folder.glob("data/*/*")).unlink()
+        assert not (await cluster.back_up()).error  # it was verified a minute ago
+        cluster.clock.time += timedelta(days=1)
+        assert "did not pass its check" in (await cluster.back_up()).error
+        assert "did not pass its check" in cluster.problems()[0]
+        shutil.rmtree(folder)
+        images = await cluster.back_up()
+        assert (images.stored, images.error, cluster.problems()) == (1, "", [])

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
 
+from manager.backup.storage_names import storage_name
 from manager.backup.take_over import paused_place
 from manager.view import View
 from shoal.model.apps.names import built_image_name
@@ -14,6 +15,7 @@ from shoal.model.backup import SCHEDULED, BackupSchedule, ImageBackupStatus
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.image_backups import ImageBackup
+from shoal.model.image_verification import ImageVerification
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 
@@ -76,19 +78,31 @@ def owners_of(images: Iterable[NeededImage], digests: Collection[str]) -> tuple[
     return tuple(sorted({image.owner for image in images if image.digest in digests}))
 
 
+def verification_of(view: View) -> ImageVerification | None:
+    """Return the record of the checks, if it is about the schedule's place."""
+    record, schedule = (
+        view.keyed(ImageVerification, SCHEDULED),
+        view.keyed(BackupSchedule, SCHEDULED),
+    )
+    is_there = record and schedule and record.storage == storage_name(schedule.spec.destination)
+    return record if is_there else None
+
+
 def image_status(view: View) -> ImageBackupStatus | None:
     """Return the result of the last scheduled backup; None if it had no such images."""
     record = view.keyed(ImageBackup, SCHEDULED)
     if record is None or view.keyed(BackupSchedule, SCHEDULED) is None:
         return None
-    if not (record.stored or record.unsaved or record.error):
+    verification = verification_of(view)
+    error = record.error or (verification.error if verification is not None else "")
+    if not (record.stored or record.unsaved or error):
         return None
     needed = needed_images(view)
     return ImageBackupStatus(
         stored=len(record.stored),
         unsaved_apps=owners_of(needed, set(record.unsaved)),
         lacks_restic=record.lacks_restic,
-        error="" if paused_place(view) else record.error,  # it was the old cluster's
+        error="" if paused_place(view) else error,  # it was the old cluster's
     )
 
 

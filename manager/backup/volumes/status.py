@@ -38,7 +38,7 @@ GRACE = timedelta(hours=1)
 RUNNING_GRACE = timedelta(hours=6)
 """How long a due backup may wait for its turn, and may run, before it is overdue."""
 _FIRST_RETRY, _LONGEST_RETRY = timedelta(minutes=1), timedelta(hours=1)
-_UNVERIFIED = timedelta(days=3)
+UNVERIFIED = timedelta(days=3)
 _RECENT_REQUEST = timedelta(minutes=1)
 
 
@@ -166,8 +166,8 @@ def _judge(
         return BackupState.WAITING, "its first backup is still to come"
     if record.damage:
         return BackupState.DAMAGED, f"the verification failed: {record.damage}"
-    if record.unverified_since and now - record.unverified_since > _UNVERIFIED:
-        return BackupState.DAMAGED, f"no verification could run for {_UNVERIFIED.days} days"
+    if record.unverified_since and now - record.unverified_since > UNVERIFIED:
+        return BackupState.DAMAGED, f"no verification could run for {UNVERIFIED.days} days"
     return BackupState.OK, record.warning
 
 

@@ -23,7 +23,7 @@ from shoal.model.backup import (
     ScheduleRequest,
     ScheduleSpec,
 )
-from shoal.model.backup_passphrases import REVOKE_COMMAND, OldPassphrases
+from shoal.model.backup_passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrases
 from shoal.model.changes import Create
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from shoal.model.image_backups import ImageBackup
@@ -67,6 +67,9 @@ class Cluster:
         if self.is_old:
             raise UnknownRoute("page not found")
         return await self.apps.call(self.handlers.change_schedule, body)
+
+    async def send(self, *_):
+        await self.apps.call(self.handlers.remove_schedule)
 
     async def schedule(self, *words: str, passphrase: str = "", answer=None) -> str:
         """Run the command, on a terminal if there is an `answer`; return its warnings."""
@@ -180,8 +183,34 @@ async def test_failed_revocation_stays_a_problem(apps) -> None:
     with pytest.raises(FailedPrecondition, match="new passphrase is set, but"):
         await cluster.schedule("--update-passphrase", passphrase="new")
     assert PROBLEM in apps.problems()
-    await apps.call(cluster.handlers.remove_schedule)
-    assert not apps.memory.all_keyed(OldPassphrases)
+
+
+@simulated
+async def test_unrevoked_passphrase_outlasts_turning_the_schedule_off(apps) -> None:
+    cluster = await scheduled(apps)
+    await cluster.schedule("--to=/backups", passphrase="new")
+    with redirect_stderr(io.StringIO()) as said:
+        await schedule_change.turn_off(cluster)
+    assert "not revoked" in said.getvalue()
+    assert (cluster.stored, PROBLEM in apps.problems()) == (None, False)
+    await cluster.schedule("@daily", "--to=/backups", passphrase="new")
+    assert PROBLEM in apps.problems()
+    await cluster.revoke("new")
+    assert (cluster.keys, PROBLEM in apps.problems()) == ({"new"}, False)
+
+
+@simulated
+async def test_other_passphrase_after_turning_off_is_a_risky_change(apps) -> None:
+    cluster = await scheduled(apps)
+    for _ in range(2):
+        await schedule_change.turn_off(cluster)
+    said = await cluster.schedule("@daily", "--to=/backups", passphrase="typo")
+    assert "without confirmation" in said
+    assert (cluster.keys, PROBLEM in apps.problems()) == ({"secret", "typo"}, True)
+    await cluster.schedule("--update-passphrase", passphrase="secret")
+    await schedule_change.turn_off(cluster)
+    assert await cluster.schedule("@daily", "--to=/new", passphrase="other") == ""
+    assert not apps.memory.all_keyed(FormerSchedule)
 
 
 @simulated

@@ -3,21 +3,26 @@
 import asyncio
 from datetime import datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from manager.backup.backups import Backups
 from manager.backup.files import BackupFiles
 from manager.backup.schedule import run_now, set_schedule
 from manager.backup.scheduled_backups import Save, ScheduledBackups
 from manager.backup.snapshot import read_snapshot
 from manager.backup.status import backup_status, begun_backup, overdue
 from manager.control.wait_until import wait_until
+from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.kv import Put
 from shoal.cli.doctor.backup import judge_backup
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.encryption import decrypt
+from shoal.common.backup.file_names import times_of
+from shoal.common.random_values import SystemIds
 from shoal.model.backup import (
     MANUAL,
     SCHEDULED,
@@ -29,6 +34,7 @@ from shoal.model.backup import (
 )
 from shoal.model.changes import Decision
 from shoal.model.errors import InvalidArgument
+from shoal.model.requested_backups import RequestedBackups
 from tests.builders import at, make_cluster, settle, tables
 from tests.controllers import run_controller
 from tests.unit.manager.api.manager_api import CLUSTER, Manager, running_manager
@@ -165,3 +171,26 @@ async def test_backup_succeeds_if_an_old_one_cannot_be_deleted(tmp_path: Path) -
         (schedule,) = manager.memory.all_keyed(BackupSchedule)
         new = await BackupFiles(manager.kv, KEY, CLUSTER, manager.clock).save(schedule, None)
     assert set(await Directory(tmp_path).names("")) == {Path(new).name, locked}
+
+
+async def test_file_that_a_command_asked_for_stays_seven_days(tmp_path: Path) -> None:
+    clock = SimpleNamespace(now=lambda: at(0))
+    async with running_manager() as manager:
+        memory, wanted = manager.memory, request(str(tmp_path), "@daily", keep=1)
+        backups = Backups(
+            SimpleNamespace(hostname="m1"), memory, manager.kv, KEY, CLUSTER, clock
+        )
+        commit = Commit(manager.kv, memory, SystemIds())
+        controller = ScheduledBackups(memory, commit, backups.save, clock)
+
+        async def days_kept_after(day: int) -> list[int]:
+            clock.now = lambda: at(day * 86400)
+            await controller.reconcile()
+            times = times_of(CLUSTER, await Directory(tmp_path).names(""))
+            return [(time - at(0)).days for time in times]
+
+        await manager.write(*set_schedule(memory, wanted, manager.sealer, at(0)).changes)
+        await manager.write(*run_now(memory, at(0)).changes)
+        kept = [await days_kept_after(day) for day in (0, 1, 7, 8)]
+        assert kept == [[0], [0, 1], [0, 7], [8]]
+        assert not memory.all_keyed(RequestedBackups)
