@@ -22,7 +22,6 @@ from shoal.model.api.problems import (
     ProblemKind,
     Severity,
 )
-from shoal.model.take_over import PENDING, PendingTakeOver
 
 ALL = "all"
 RESOLVED = "resolved"
@@ -118,9 +117,6 @@ class Tracker:
     def _is_due(self, view: View, alert: Alert, channel: AlertChannel, now: datetime) -> bool:
         last = alert.deliveries.get(channel.name)
         if alert.resolved_at is not None:
-            pending = view.keyed(PendingTakeOver, PENDING)
-            if pending is not None and alert.created_at < pending.backup_taken_at:
-                return False  # the old cluster has sent it, and may still have the problem
             is_recent = now - alert.resolved_at < _GIVE_UP_AFTER
             return last is not None and last.told != RESOLVED and is_recent
         if (

@@ -136,7 +136,7 @@ def _drop_run(make: TaskMaker) -> Decision:
         for task in make.view.tasks_of_service(service.id)
         if task.wanted and task.status.state is not TaskState.COMPLETE
     )
-    unrun = replace(service, job_status=JobStatus(iteration=iteration_of(service) + 1))
+    unrun = replace(service, job_status=JobStatus(iteration=(iteration_of(service) or 0) + 1))
     return Decision(groups=groups or (Group((Update(unrun),), reason),))
 
 

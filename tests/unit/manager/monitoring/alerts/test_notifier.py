@@ -305,9 +305,8 @@ async def test_only_the_last_resolved_alerts_are_kept() -> None:
         assert {alert.state for alert in lab.status.alerts} == {"resolved"}
 
 
-async def test_cluster_hides_no_trouble_of_the_old_one_before_it_takes_over() -> None:
+async def test_alerts_are_sent_before_the_take_over_but_no_heartbeats() -> None:
     async with alerting() as lab:
-        await lab.sent_during(60, CRASH)
         now, identity = lab.manager.clock.now(), PendingTakeOver.id_for(PENDING)
         pending = PendingTakeOver(id=identity, created_at=now, backup_taken_at=now)
         await lab.manager.write(Create(pending))
