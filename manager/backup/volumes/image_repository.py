@@ -12,6 +12,7 @@ from datetime import UTC, datetime, timedelta
 from itertools import pairwise
 
 from manager.backup.volumes.repository import Repository
+from shoal.common.backup.file_names import parse_name
 from shoal.common.backup.restic import Snapshot
 from shoal.common.backup.storage import Storage
 
@@ -85,9 +86,8 @@ class ImageRepository:
         """Delete the snapshots that only deleted backups have needed."""
         if len(notes := await self._note_times()) <= 1:
             return
-        name = re.compile(rf"{re.escape(self._backup_prefix)}({_TIME})\.backup")
-        files = map(name.fullmatch, await self._storage.names(self._backup_prefix))
-        kept = notes_in_use(notes, [found[1] for found in files if found])
+        files = filter(None, map(parse_name, await self._storage.names(self._backup_prefix)))
+        kept = notes_in_use(notes, [f"{time:{_TIME_FORMAT}}" for _, time in files])
         if not (ended := set(notes) - kept):
             return
         needed = {snapshot for note in kept for snapshot in await self._read_note(note)}

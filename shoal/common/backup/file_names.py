@@ -5,9 +5,8 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 PREFIX = "shoal-"
-TIME_FORMAT = "%Y%m%dT%H%M%SZ"
-TIME_PATTERN = r"\d{8}T\d{6}Z"
-_NAME = re.compile(rf"{PREFIX}(\w+)-({TIME_PATTERN})\.backup", re.ASCII)
+_TIME_FORMAT = "%Y%m%dT%H%M%SZ"
+_NAME = re.compile(rf"{PREFIX}(\w+)-(\d{{8}}T\d{{6}}Z)\.backup", re.ASCII)
 
 
 def short_id(cluster: str) -> str:
@@ -20,7 +19,7 @@ def prefix_of(cluster: str) -> str:
 
 
 def file_name(cluster: str, taken_at: datetime) -> str:
-    return f"{prefix_of(cluster)}{taken_at:{TIME_FORMAT}}.backup"
+    return f"{prefix_of(cluster)}{taken_at:{_TIME_FORMAT}}.backup"
 
 
 def parse_name(name: str) -> tuple[str, datetime] | None:
@@ -28,7 +27,7 @@ def parse_name(name: str) -> tuple[str, datetime] | None:
     if (found := _NAME.fullmatch(name)) is None:
         return None
     try:
-        return found[1], datetime.strptime(found[2], TIME_FORMAT).replace(tzinfo=UTC)
+        return found[1], datetime.strptime(found[2], _TIME_FORMAT).replace(tzinfo=UTC)
     except ValueError:  # no date
         return None
 
