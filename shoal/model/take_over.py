@@ -7,6 +7,7 @@ from shoal.model.objects import KeyedObject
 
 PENDING = "pending"
 TAKE_OVER_COMMAND = "shoal cluster take-over"
+UNTIL_TAKE_OVER = f"paused until `{TAKE_OVER_COMMAND}`"
 
 
 class PendingTakeOver(KeyedObject, frozen=True, kw_only=True, gc=False):

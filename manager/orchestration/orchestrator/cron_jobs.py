@@ -22,10 +22,9 @@ from shoal.model.objects import JobStatus, Service, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateState
-from shoal.model.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
+from shoal.model.take_over import PENDING, UNTIL_TAKE_OVER, PendingTakeOver
 from shoal.model.validate.spec_errors import invalid
 
-_PAUSED = f"paused until `{TAKE_OVER_COMMAND}`"
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
 _NICKNAMES = {
     "@hourly": "0 * * * *",
@@ -105,7 +104,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         has_run = (service.job_status or JobStatus()).last_execution is not None
         return NOTHING if has_run else _write_message(service, "runs at its next update", now)
     if awaits_take_over(view):
-        return _write_message(service, _PAUSED, now)
+        return _write_message(service, UNTIL_TAKE_OVER, now)
     due = next_run(schedule, _last_end_or_change(view, service, now))
     if due is None:
         return _write_message(service, f"{schedule} is never due again", now)
@@ -153,7 +152,7 @@ def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime
     That is the end of the last run, or the user's last change of the service if that is later.
     A change by the user clears the update status; `decide` writes it again at once.
     """
-    if service.update_status is None or service.update_status.message == _PAUSED:
+    if service.update_status is None or service.update_status.message == UNTIL_TAKE_OVER:
         return now
     ends = [task.status.timestamp for task in view.tasks_of_service(service.id) if task.ended]
     return max(service.update_status.started_at, max(ends, default=service.created_at))

@@ -6,6 +6,8 @@ from datetime import datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.apps.specs.readiness import readiness_of
+from manager.apps.status.app import service_status
 from manager.control.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import check_schedule, next_run
 from shoal.model.errors import InvalidArgument
@@ -179,6 +181,9 @@ def test_runs_missed_before_the_take_over_are_skipped() -> None:
     there.wait(60 * 130)
     there.settle(timedelta(minutes=5))
     assert (runs(there), message(there)) == ([], "paused until `shoal cluster take-over`")
+    tasks = readiness_of(there.tables, service(there))
+    listed = service_status(there.tables, service(there), tasks, "")
+    assert listed.message == f"*/20 * * * *, {message(there)}"
     there.drop(identity)
     there.settle(timedelta(minutes=15))
     assert runs(there) == [140]
