@@ -20,7 +20,14 @@ from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, name_of, unreachable
 from manager.replicas import is_asleep
 from manager.serving import is_down
-from manager.view import View, contact_address_of, has_mesh, is_stopped, public_addresses_of
+from manager.view import (
+    View,
+    awaits_take_over,
+    contact_address_of,
+    has_mesh,
+    is_stopped,
+    public_addresses_of,
+)
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.scale import is_same_spec
@@ -30,7 +37,9 @@ from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
+from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.states import UpdateState
+from shoal.model.take_over import UNTIL_TAKE_OVER
 
 _UPDATE_WORDS = {
     UpdateState.UPDATING: "updating",
@@ -89,7 +98,8 @@ def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
             return "completed", trouble_of(tasks.crashed[0])
         return "completed" if tasks.completed else "running", "a one-off task"
     if schedule := job_schedule(service.spec):
-        return "scheduled", schedule
+        is_paused = schedule != AT_UPDATES and awaits_take_over(view)
+        return "scheduled", f"{schedule}, {UNTIL_TAKE_OVER}" if is_paused else schedule
     return _state_of_tasks(view, service, tasks)
 
 

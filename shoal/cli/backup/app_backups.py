@@ -12,6 +12,7 @@ from shoal.cli.backup.volume_status import (
     needing_volume_backups,
     print_uncovered,
     print_volumes,
+    reasons_of,
     wait_for_backups,
 )
 from shoal.cli.client.api import Client
@@ -139,8 +140,8 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     else:
         print(f"App {app} has no backups.")
     status = await client.get(APP_BACKUP_STATUS.path(app=app), VolumeBackupStatus)
-    for volume in failing(status.volumes) if arguments.source is None else ():
-        print(printable(f"Warning: volume {volume.volume} on {volume.node}: {volume.message}"))
+    for reason in reasons_of(failing(status.volumes)) if arguments.source is None else ():
+        print(printable(f"Warning: {reason}"))
     return 0
 
 

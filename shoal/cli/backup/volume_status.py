@@ -143,17 +143,24 @@ def print_uncovered(status: VolumeBackupStatus) -> None:
         print(printable(f"- {entry.mount} of {entry.service}: {entry.reason}"))
 
 
+def reasons_of(volumes: Iterable[VolumeBackup]) -> list[str]:
+    """Return each volume's message; the pause before a take-over only once."""
+    reasons = (
+        v.message if v.awaits_take_over else f"volume {v.volume} on {v.node}: {v.message}"
+        for v in volumes
+    )
+    return list(dict.fromkeys(reasons))
+
+
 def failing(volumes: Iterable[VolumeBackup]) -> list[VolumeBackup]:
     return [volume for volume in volumes if volume.state in _FAILING]
 
 
 def check_volumes(volumes: Iterable[VolumeBackup]) -> None:
     """Raise with the reason for each scheduled volume that has no good backup."""
-    volumes = failing(volumes)
-    bad = [volume for volume in volumes if not volume.awaits_take_over]
-    lines = [f"volume {volume.volume} on {volume.node}: {volume.message}" for volume in bad]
-    lines += {volume.message for volume in volumes if volume.awaits_take_over}
-    paused = [volume for volume in bad if volume.state is BackupState.PAUSED]
+    bad = failing(volumes)
+    lines = reasons_of(bad)
+    paused = [v for v in bad if v.state is BackupState.PAUSED and not v.awaits_take_over]
     for app in sorted({volume.app for volume in paused}):
         restore, fresh = pause_commands(app, sorted({v.volume for v in paused if v.app == app}))
         lines.append(f"to get the earlier data of {app} back: {restore}")
