@@ -5,12 +5,14 @@ from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup import take_over
+from manager.backup.apps.status import definition_statuses, requesting
 from manager.backup.schedule import check_destination
 from manager.backup.volumes import (
     restore_plan,
@@ -24,6 +26,7 @@ from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
+from manager.capabilities import has_capability
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
@@ -61,7 +64,15 @@ class VolumeBackupHandlers:
     @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
-        return call.json(backup_status(self._memory, self._now(), call.parts.get("app", "")))
+        view, now, app = self._memory, self._now(), call.parts.get("app", "")
+        definitions = definition_statuses(view, now, app) if self._stores_definitions() else ()
+        return call.json(replace(backup_status(view, now, app), definitions=tuple(definitions)))
+
+    def _stores_definitions(self) -> bool:
+        """Whether the leader does; a client would wait for an older one forever."""
+        leader = self._backend.leader()
+        node = self._memory.node(leader) if leader and leader != self._operations.me else None
+        return node is None or has_capability(self._memory, node, Capability.APP_DEFINITIONS)
 
     @handles(shoal_routes.VOLUME_BACKUPS_SELECT)
     async def select(self, call: Call) -> web.StreamResponse:
@@ -89,9 +100,15 @@ class VolumeBackupHandlers:
         restore_requests.check_idle(self._memory, app)
         take_over.check_not_paused(self._memory)
         await self._check_leader()
-        await self._write(
-            lambda: selection.request_backup(self._memory, app, request, self._now())
-        )
+        with_definition = request.with_definition and self._stores_definitions()
+
+        def decide() -> Group:
+            also = requesting(self._memory, app, self._now()) if with_definition else ()
+            return selection.request_backup(self._memory, app, request, self._now(), also)
+
+        await self._write(decide)
+        if with_definition:
+            await self._operations.writer.record("app", "backup", app, "definition")
         return await self.status(call)
 
     @handles(shoal_routes.APP_RESTORE_TEST)

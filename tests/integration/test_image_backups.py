@@ -264,6 +264,23 @@ async def test_images_last_as_long_as_a_backup_that_needs_them(tmp_path: Path) -
 
 
 @pytest.mark.release
+async def test_definition_keeps_its_images_beyond_the_clusters_backups(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
+        repository = repositories.images()
+        await cluster.deploy(first := cluster.node.build(b"one"))
+        await cluster.back_up()
+        await repository.add_definition("shop", at(5), [f"shop-web@{first}"], b"{}", {})
+        await cluster.deploy(cluster.node.build(b"two"))
+        for _ in range(2):
+            await cluster.back_up()
+        (definition,), images = await repository.contents()
+        assert (len(images), cluster.count("apps/*/needs/*")) == (2, 1)
+        assert (definition.time, await repository.read_definition(definition)) == (at(5), b"{}")
+        await repository.forget_definitions([definition])
+        assert await repository.contents() == ([], images[1:])
+
+
+@pytest.mark.release
 async def test_unreachable_backup_of_a_lost_image_is_a_problem(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         await cluster.deploy(cluster.node.build(b"one"))

@@ -7,6 +7,7 @@ from msgspec import Struct, field
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import SettingKey
+from manager.apps.specs.shared_objects import Payloads
 from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.view import View
 from shoal.model.api.canaries import CanaryOptions
@@ -65,6 +66,20 @@ class Deploy(_Request, frozen=True, kw_only=True):
     previous_origin: ProjectOrigin | None = None
     commit: Commit | None = None
     binds: BindOutcome = BindOutcome()
+
+
+class Restore(Deploy, frozen=True, kw_only=True):
+    """The first release of an app, from a backup. Its specs have their values and defaults.
+
+    Attributes:
+        change: stores the app's settings and domains.
+        own_payloads: as in `Target`.
+        stopped: the services that are created without tasks.
+    """
+
+    change: StoreChange
+    own_payloads: Mapping[str, Payloads] = field(default_factory=dict)
+    stopped: tuple[str, ...] = ()
 
 
 class Edit(_Request, frozen=True, kw_only=True):

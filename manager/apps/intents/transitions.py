@@ -13,6 +13,7 @@ from manager.apps.intents.kinds import (
     Deploy,
     Edit,
     Intent,
+    Restore,
     Rollback,
     Scale,
 )
@@ -101,7 +102,7 @@ def _scaled(state: AppState, intent: Scale) -> dict[str, ServiceSpec]:
 
 
 def storing_settings(
-    view: Tables, sealer: Sealer, intent: ChangeSettings, history: History
+    view: Tables, sealer: Sealer, intent: ChangeSettings | Restore, history: History
 ) -> tuple[Sequence[Change], Tables, History]:
     """Return the writes of a change of settings, and the cluster and the history after them."""
     changes, draft = tuple(intent.change(view)), Draft(view)

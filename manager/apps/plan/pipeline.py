@@ -20,6 +20,7 @@ from manager.apps.intents.kinds import (
     Edit,
     Fix,
     Intent,
+    Restore,
     Rollback,
     Scale,
 )
@@ -53,6 +54,7 @@ from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import DeployRequest
 from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
+from shoal.model.errors import Conflict
 from shoal.model.formats.registry_auth import decode_auth
 
 
@@ -114,6 +116,10 @@ class Pipeline:
         specs = history.live
         if isinstance(intent, ChangeValues | ChangeDomains):
             specs = specs_to_configure(view, history, now)
+            changes, view, history = storing_settings(view, sealer, intent, history)
+        elif isinstance(intent, Restore):
+            if history.live:
+                raise Conflict(f"app {history.app} was deployed meanwhile")
             changes, view, history = storing_settings(view, sealer, intent, history)
         state = read_state(view, sealer, history, specs)
         wanted = next_state(state, intent)

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, Dependency
-from manager.apps.intents.kinds import Rollback, Scale
+from manager.apps.intents.kinds import Restore, Rollback, Scale
 from manager.apps.plan.address_planning import (
     PlannedAddresses,
     check_addresses_free,
@@ -331,7 +331,7 @@ class Planner:
             action = Action.UPDATE if mode_of(spec) is mode_of(before.spec) else Action.RECREATE
             if action is Action.RECREATE:
                 self._apply(Delete(before))
-        if self._target.deploy:
+        if self._target.deploy and not isinstance(self._target.intent, Restore):
             spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
             if service.spec.update_config is None:
                 spec = with_stop_first(spec, self._addresses.full_networks)

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Intent, Scale
+from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Intent, Restore, Scale
 from manager.apps.intents.selection import for_running_release
 from manager.apps.render.domains import with_domains
 from manager.apps.render.target import Target
@@ -38,7 +38,9 @@ def render(view: View, before: AppState, after: AppState, intent: Intent) -> Tar
         removed=tuple(sorted(before.release.keys() - after.release.keys())),
         sources={name: one.source for name, one in after.release.items()},
     )
-    if not isinstance(intent, Scale):
+    if isinstance(intent, Restore):  # a value that was pending stays so
+        target = replace(target, own_payloads=intent.own_payloads)
+    elif not isinstance(intent, Scale):
         target = with_values(view, before, after, target)
         target = with_domains(view, after.settings.domains, target)
     target = _with_scale(view, after, target)

@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix
+from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix, Restore
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
@@ -37,6 +37,7 @@ def new_rollout(
     view, app, sealer = operations.memory, plan.version.app, operations.sealer
     services, intent = view.services_of_app(app), target.intent
     served = services if proxy_service(view) else ()
+    stopped = [s.spec.name for s in services if is_stopped(view, s)]
     logins = Logins(
         new={step.spec.name: step.credentials for step in plan.services},
         old={
@@ -58,8 +59,8 @@ def new_rollout(
         services={step.spec.name: _stored(step, target, plan) for step in plan.services},
         sealed=seal_logins(sealer, app, logins),
         canary=intent.canary,
-        starts=not target.amends,
-        stopped=tuple(sorted(s.spec.name for s in services if is_stopped(view, s))),
+        starts=not (target.amends or isinstance(intent, Restore)),
+        stopped=tuple(sorted(intent.stopped if isinstance(intent, Restore) else stopped)),
         is_rollback=intent.is_rollback if isinstance(intent, Fix) else bool(target.restores),
         is_of_settings=isinstance(intent, ChangeValues | ChangeDomains),
         changed=plan.version.state is VersionState.UNFINISHED

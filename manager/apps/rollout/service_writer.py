@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.plan.planner import Action, ServiceStep, service_change
+from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.specs.health import was_rolled_back
@@ -32,6 +33,7 @@ from manager.store.tables import Tables
 from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
+from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec, with_scale_of
@@ -128,6 +130,12 @@ class ServiceWriter:
                 )
             change = self._with_credentials(step, present, changed or present)
             changes: tuple[Change, ...] = (change,) if change else ()
+            if present is None and changed is not None:
+                may_stop = not self._starts and step.spec.name in self._stopped
+                by_admin = not caller_is_limited()
+                changes += (
+                    *arriving(view, changed, now, may_stop=may_stop, by_admin=by_admin),
+                )
             if present is not None and is_stopped(view, present):
                 wanted = change.object if change else None
                 if self._starts:

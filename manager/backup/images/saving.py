@@ -32,6 +32,7 @@ _log = structlog.get_logger(__name__)
 LONGEST = timedelta(hours=2)
 """How long images may delay the cluster's backup."""
 _RETRY = timedelta(minutes=5)
+_LOCK_WAIT = timedelta(minutes=5)
 _PASSES = 3
 """How often a backup starts again because an app was deployed meanwhile."""
 
@@ -91,8 +92,15 @@ class ImageBackups:
         if source is None or self._memory.keyed(ImageBackup, SCHEDULED) is None:
             return
         try:
-            async with self._storages.open(source) as repositories:
-                await repositories.images().expire()
+            async with (
+                self._storages.open(source) as repositories,
+                asyncio.timeout(_LOCK_WAIT.total_seconds()) as waiting,
+                (repository := repositories.images()).lock,
+            ):
+                waiting.reschedule(None)
+                await repository.expire()
+        except TimeoutError:
+            _log.info("old images are deleted after the next backup: an upload is running")
         except ClusterError as error:  # as for old backups, which may have an object lock
             _log.warning("old images not deleted from the backups", reason=str(error))
 
@@ -107,8 +115,11 @@ class ImageBackups:
         source, lacks_restic = self._storages.scheduled(), bool(wanted) and not is_installed()
         if source is not None and (wanted or before.stored) and is_installed():
             try:
-                async with self._storages.open(source) as repositories:
-                    stored = await self._complete(repositories.images(), own, absent, errors)
+                async with (
+                    self._storages.open(source) as repositories,
+                    (repository := repositories.images()).lock,
+                ):
+                    stored = await self._complete(repository, own, absent, errors)
             except ClusterError as error:
                 errors.append(str(error))
             if not errors and (lost := owners_of(absent, wanted - stored)):

@@ -1,15 +1,26 @@
-"""The images in a cluster's repository of apps, and which backups need them.
+"""A cluster's repository of apps: their images and definitions, and which backups need them.
 
-A snapshot has one app's images. A note `needs/TIME` lists the snapshots that the cluster's
-backups need from that time until the next note. The notes are at the destination, not in the
-store, because a restored store knows nothing of the backups after its own.
+A snapshot has one app's images, or its definition. A note `needs/TIME` lists the images that
+the cluster's backups need from that time until the next note. The notes are at the destination,
+not in the store, because a restored store knows nothing of the backups after its own.
 """
 
+import asyncio
 import re
-from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, Sequence
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractAsyncContextManager, aclosing
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise
+from weakref import WeakValueDictionary
+
+from msgspec.structs import replace
 
 from manager.backup.volumes.repository import Repository
 from shoal.common.backup.file_names import parse_name
@@ -18,13 +29,26 @@ from shoal.common.backup.storage import Storage
 
 _FILE = "images.tar"
 _KIND = "images"
+_DEFINITION_FILE = "app.json"
+_DEFINITION = "definition"
 _TIME = r"\d{8}T\d{6}Z"
 _TIME_FORMAT = "%Y%m%dT%H%M%SZ"
+
+_locks = WeakValueDictionary[str, asyncio.Lock]()
 
 
 def digests_in(snapshot: Snapshot) -> set[str]:
     """Return a snapshot's images: each is a tag `DIGEST=NAME`."""
     return {tag for tag in snapshot.tags if tag.startswith("sha256:")}
+
+
+def names_in(snapshot: Snapshot) -> dict[str, str]:
+    """Return a snapshot's images as `NAME@DIGEST`, by digest."""
+    return {d: f"{snapshot.tags[d]}@{d}" for d in sorted(digests_in(snapshot))}
+
+
+def _image_tags(names: Iterable[str]) -> dict[str, str]:
+    return {digest: name for name, _, digest in (n.partition("@") for n in names)}
 
 
 def newest_with(snapshots: Sequence[Snapshot], digests: Collection[str]) -> Snapshot | None:
@@ -42,7 +66,10 @@ def notes_in_use(notes: Iterable[str], backups: Collection[str]) -> set[str]:
 
 
 class ImageRepository:
-    """The images of one cluster. `backup_prefix` begins the names of its backup files."""
+    """The apps of one cluster. `backup_prefix` begins the names of its backup files.
+
+    A writer holds `lock`, so that no image is deleted between its lookup and its mention.
+    """
 
     def __init__(
         self, repository: Repository, storage: Storage, folder: str, backup_prefix: str
@@ -52,18 +79,58 @@ class ImageRepository:
         self._notes = f"{folder}/needs/"
         self._backup_prefix = backup_prefix
         self.location = repository.location
+        self.lock = _locks.setdefault(self.location, asyncio.Lock())
 
     async def snapshots(self) -> list[Snapshot]:
         """Return the snapshots of images, the oldest first."""
-        if not await self._repository.exists():
-            return []
-        return [s for s in await self._repository.snapshots() if s.tags.get("kind") == _KIND]
+        return (await self.contents())[1]
+
+    async def contents(self) -> tuple[list[Snapshot], list[Snapshot]]:
+        """Return the definitions, each with the time since which it holds, and the images."""
+        found = await self._repository.snapshots() if await self._repository.exists() else []
+        definitions = (
+            replace(s, time=datetime.fromisoformat(s.tags["since"]))
+            for s in found
+            if s.tags.get("kind") == _DEFINITION
+        )
+        images = [s for s in found if s.tags.get("kind") == _KIND]
+        return sorted(definitions, key=lambda snapshot: snapshot.time), images
 
     async def add(self, app: str, names: Iterable[str], archive: AsyncIterable[bytes]) -> None:
+        await self._add(_FILE, archive, {"kind": _KIND, "app": app, **_image_tags(names)})
+
+    async def add_definition(
+        self,
+        app: str,
+        since: datetime,
+        images: Iterable[str],
+        content: bytes,
+        tags: Mapping[str, str],
+    ) -> None:
+        """Store a definition. Its `images` stay as long as it does."""
+
+        async def chunks() -> AsyncIterator[bytes]:
+            yield content
+
+        own = {"kind": _DEFINITION, "app": app, "since": since.isoformat()}
+        await self._add(_DEFINITION_FILE, chunks(), {**tags, **own, **_image_tags(images)})
+
+    async def _add(
+        self, name: str, content: AsyncIterable[bytes], tags: Mapping[str, str]
+    ) -> None:
         if not await self._repository.exists():
             await self._repository.create()
-        images = {digest: name for name, _, digest in (n.partition("@") for n in names)}
-        await self._repository.add_file(_FILE, archive, {"kind": _KIND, "app": app, **images})
+        await self._repository.add_file(name, content, tags)
+
+    async def read_definition(self, snapshot: Snapshot) -> bytes:
+        async with self._repository.read_file(snapshot, _DEFINITION_FILE) as chunks:
+            return b"".join([chunk async for chunk in chunks])
+
+    async def forget_definitions(self, definitions: Collection[Snapshot]) -> None:
+        """Delete definitions, and the images that only they have needed."""
+        if definitions:
+            await self._repository.forget(definitions)
+            await self._keep_only(await self._note_times())
 
     def archive(self, snapshot: Snapshot) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         return self._repository.read_file(snapshot, _FILE)
@@ -90,11 +157,20 @@ class ImageRepository:
         kept = notes_in_use(notes, [f"{time:{_TIME_FORMAT}}" for _, time in files])
         if not (ended := set(notes) - kept):
             return
-        needed = {snapshot for note in kept for snapshot in await self._read_note(note)}
-        await self._repository.forget(s for s in await self.snapshots() if s.id not in needed)
-        await self._repository.prune()
+        await self._keep_only(kept)
         for note in ended:  # last, so that an interrupted cleanup is repeated
             await self._storage.delete(f"{self._notes}{note}")
+
+    async def _keep_only(self, notes: Iterable[str]) -> None:
+        """Delete the images that neither these notes nor any definition needs."""
+        needed = {snapshot for note in notes for snapshot in await self._read_note(note)}
+        definitions, images = await self.contents()
+        for digests in filter(None, map(digests_in, definitions)):
+            whole = newest_with(images, digests)
+            parts = [whole] if whole else [newest_with(images, [digest]) for digest in digests]
+            needed.update(part.id for part in parts if part is not None)
+        await self._repository.forget(s for s in images if s.id not in needed)
+        await self._repository.prune()
 
     async def _note_times(self) -> list[str]:
         names = (path.rpartition("/")[2] for path in await self._storage.sizes(self._notes))

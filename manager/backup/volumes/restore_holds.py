@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.backup import volume_moves
 from manager.backup.volumes.job_tools import JobTools
-from manager.backup.volumes.restore_plan import DUMP
+from manager.backup.volumes.restore_plan import DUMP, is_recreated
 from manager.control.wait_until import wait_until
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
 from shoal.model.changes import Change, Create, Delete, Update
@@ -26,11 +26,13 @@ def holds_of(
 ) -> dict[str, tuple[HoldRequest, NodeID | None]]:
     """Return the holds for some volumes of a restore by name, each with its lost node.
 
-    A dump has a hold of its own, because it may have to wait for its service.
+    A volume that may have to wait for its service has a hold of its own.
     """
     groups: dict[object, list[RestoredVolume]] = {}
     for volume in restore.volumes:
-        own = volume.name if volume.method == DUMP and volume.name == volume.volume else ""
+        is_named_dump = volume.method == DUMP and volume.name == volume.volume
+        may_wait = is_named_dump or (is_recreated(volume) and volume.lost_node is None)
+        own = volume.name if may_wait else ""
         groups.setdefault((volume.node_id, volume.lost_node, own), []).append(volume)
     return {
         f"{restore.run}-{number}": (

@@ -21,7 +21,7 @@ from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_failures import awaiting, ending
 from manager.backup.volumes.restore_holds import RestoreHolds
-from manager.backup.volumes.restore_plan import aftermath, undeployed
+from manager.backup.volumes.restore_plan import aftermath, is_recreated, undeployed
 from manager.backup.volumes.restore_replication import asks_for_copies, replicate
 from manager.backup.volumes.restore_rights import check_unprivileged
 from manager.backup.volumes.restore_starts import missing_images
@@ -34,7 +34,7 @@ from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.view import is_stopped, primary_of
-from shoal.model.api.volume_backups import BackupSource, RestoreState
+from shoal.model.api.volume_backups import WAITING_STEP, BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
@@ -114,8 +114,14 @@ class RestoreJob:
     async def _reserve_empty_volumes(self) -> None:
         """Keep tasks off the volumes without data. Those of a lost node wait for it anyway."""
         view = self._view
-        named = [v for v in self._restore.pending if v.name == v.volume and not v.lost_node]
-        empty = [volume for volume in named if await self._has_no_files(volume)]
+        record = view.keyed(UnfinishedRestore, self._restore.app)
+        awaited = {empty.volume for empty in record.empty} if record is not None else set()
+        empty = [
+            volume
+            for volume in self._restore.pending
+            if volume.name == volume.volume or is_recreated(volume) or volume.volume in awaited
+            if not volume.lost_node and await self._has_no_files(volume)
+        ]
 
         def reserving() -> Iterator[Change]:
             self._empty = [v for v in empty if not users_of(view, (v.volume,), v.node_id)]
@@ -189,11 +195,12 @@ class RestoreJob:
     async def _wait_for_deploy(self, volumes: Sequence[RestoredVolume]) -> None:
         """Create the held volumes, so that their first tasks wait on the right nodes."""
         restore, view = self._restore, self._view
-        for volume in volumes:
+        named = [volume for volume in restore.volumes if not is_recreated(volume)]
+        for volume in (volume for volume in volumes if volume in named):
             await self._tools.node_volumes.create(*_place(volume), {APP_LABEL: restore.app})
-        await self._wait_for_reports(restore.volumes)
+        await self._wait_for_reports(named)
         await self._step(
-            f"Waiting for the first deploy of {restore.app}, because only its database can load"
+            f"{WAITING_STEP} of {restore.app}, because only its database can load"
             " a dump. Its services will start with the restored data",
             state=RestoreState.WAITING,
         )
@@ -276,7 +283,14 @@ class RestoreJob:
 
     async def _save_present_data(self, volumes: Sequence[RestoredVolume]) -> None:
         tools, run = self._tools, run_id(self._tools.clock.now(), BEFORE_RESTORE)
-        volumes = () if self._restore.skip_backup else volumes
+        restore = self._restore
+        if (
+            restore.undo
+            and not restore.has_begun_swapping
+            and restore.pending != [*restore.volumes]
+        ):
+            run = restore.undo  # that of the volumes which did not have to wait for a deploy
+        volumes = () if restore.skip_backup else volumes
         filled = [v for v in volumes if (await tools.node_volumes.use(*_place(v))).has_files]
         if not filled:
             return

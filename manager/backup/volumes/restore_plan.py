@@ -1,5 +1,6 @@
 """Chooses the snapshots of a restore, and says what it would do. Pure."""
 
+import hashlib
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
@@ -161,13 +162,36 @@ def _check_pairs(view: View, app: str, source: str, pairs: Sequence[_Pair]) -> N
             )
 
 
+def recreated_name(unique: str, snapshot: str) -> str:
+    """Return a name for an anonymous volume whose service does not exist yet.
+
+    Its end marks it as such, because a `RestoredVolume` can get no new field.
+    """
+    return _half_digest(unique) + _half_digest(snapshot)
+
+
+def _half_digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:32]
+
+
+def is_recreated(volume: RestoredVolume) -> bool:
+    return volume.volume.endswith(_half_digest(volume.snapshot))
+
+
 def undeployed(view: View, volumes: Sequence[RestoredVolume]) -> list[RestoredVolume]:
-    """Return the dumps that cannot be loaded yet, because no service mounts their volume."""
-    return [v for v in volumes if v.method == DUMP and not services_using(view, v.volume)]
+    """Return the dumps and anonymous volumes that wait until a service mounts them."""
+    needy = (volume for volume in volumes if volume.method == DUMP or is_recreated(volume))
+    return [volume for volume in needy if not services_using(view, volume.volume)]
 
 
 def describe(
-    view: View, app: str, request: RestoreRequest, restoration: Restoration, now: datetime
+    view: View,
+    app: str,
+    request: RestoreRequest,
+    restoration: Restoration,
+    now: datetime,
+    *,
+    will_deploy: bool = False,
 ) -> RestorePlan:
     volumes = restoration.volumes
     services = sorted({s.spec.name for v in volumes for s in services_using(view, v.volume)})
@@ -180,7 +204,7 @@ def describe(
         )
     if services:
         effects.append(f"these services stop meanwhile: {first_names(services, 10)}")
-    if waiting := undeployed(view, volumes):
+    if not will_deploy and (waiting := undeployed(view, volumes)):
         names = first_names([volume.volume for volume in waiting], 10)
         effects.append(f"the restore waits for the first deploy, to load a dump into {names}")
     effects += missing_images(view, volumes)

@@ -36,7 +36,7 @@ def targets_of(view: View, app: str) -> list[AppVolume]:
         for mount in volume_mounts(service.spec):
             if "{{" not in mount.source and all(v.name != mount.source for v in found):
                 place = mount_name(service.spec, mount.target)
-                found.append(replace(_unused(view, app, mount.source), mount=place))
+                found.append(replace(unused_volume(view, app, mount.source), mount=place))
     return found
 
 
@@ -50,13 +50,13 @@ def target_for(
     if not view.services_of_app(app):
         is_known = not saved.is_anonymous and saved.copy == FIRST_COPY
         has_own_name = app == source or name != saved.repository
-        return _unused(view, app, name) if is_known and has_own_name else None
+        return unused_volume(view, app, name) if is_known and has_own_name else None
     named = [target for target in targets if target.name == name]
     candidates = named or [t for t in targets if saved.mount and t.mount == saved.mount]
     return next((target for target in candidates if target.copy == saved.copy), None)
 
 
-def _unused(view: View, app: str, volume: str) -> AppVolume:
+def unused_volume(view: View, app: str, volume: str) -> AppVolume:
     """Locate a volume that no task of the app has used, where the scheduler would find it."""
     outdated = outdated_copies(view)
     places = [

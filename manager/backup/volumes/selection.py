@@ -88,9 +88,13 @@ def scheduled_volumes(view: View, app: str, texts: Sequence[str], lack: str) -> 
     return volumes
 
 
-def request_backup(view: View, app: str, request: BackupRequest, now: datetime) -> Group:
-    """Make the backups of an app's volumes due."""
-    changes: list[Change] = []
+def request_backup(
+    view: View, app: str, request: BackupRequest, now: datetime, also: Sequence[Change] = ()
+) -> Group:
+    """Make the backups of an app's volumes due. `also` requests that of its definition."""
+    changes = list(also)
+    if also and not request.volumes and all(v.is_excluded for v in volumes_of_app(view, app)):
+        return Group(tuple(changes), "backup requested")
     for volume in scheduled_volumes(view, app, request.volumes, "nothing to back up"):
         record = record_of(view, volume.key, now)
         fresh = request.fresh or (record.order is not None and record.order.fresh)

@@ -7,6 +7,7 @@ import msgspec
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, app_name, selected_app
 from shoal.cli.backup import files
 from shoal.cli.backup.volume_status import (
+    check_definitions,
     check_volumes,
     failing,
     needing_volume_backups,
@@ -40,7 +41,7 @@ from shoal.model.formats.wording import utc_text
 
 
 def add_commands(commands: Subcommands) -> None:
-    take = add_parser(commands, "backup", "back up an app's volumes now")
+    take = add_parser(commands, "backup", "back up an app's volumes and definition now")
     add_volume_argument(take)
     take.add_argument(
         "--fresh",
@@ -111,13 +112,19 @@ async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
         named = (is_same_volume(text, app, volume.volume) for text in arguments.volumes)
         return not arguments.volumes or any(named)
 
-    request = BackupRequest(volumes=tuple(arguments.volumes), fresh=arguments.fresh)
+    request = BackupRequest(
+        volumes=tuple(arguments.volumes), fresh=arguments.fresh, with_definition=True
+    )
     with needing_volume_backups(client):
         await client.send("POST", APP_BACKUP_CREATE.path(app=app), body=request)
     status = await wait_for_backups(client, APP_BACKUP_STATUS.path(app=app), is_named)
-    print_volumes(status, filter(is_named, status.volumes))
+    if status.volumes:
+        print_volumes(status, filter(is_named, status.volumes))
     print_uncovered(status)
     check_volumes(filter(is_named, status.volumes))
+    check_definitions(status)
+    if status.definitions and not status.volumes:
+        print(f"Backed up the definition of {app}, which has no volumes.")
     return 0
 
 
@@ -137,9 +144,16 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     if backups:
         print_table(("ID", "TAKEN", "REASON", "SIZE", "VOLUMES"), map(_row, backups))
-    else:
-        print(f"App {app} has no backups.")
     status = await client.get(APP_BACKUP_STATUS.path(app=app), VolumeBackupStatus)
+    own = status.definitions if arguments.source is None else ()
+    if not backups:
+        saved_at = next((definition.saved_at for definition in own), None)
+        more = (
+            f" of volumes; its definition is saved as of {utc_text(saved_at)}"
+            if saved_at
+            else ""
+        )
+        print(f"App {app} has no backups{more}.")
     for reason in reasons_of(failing(status.volumes)) if arguments.source is None else ():
         print(printable(f"Warning: {reason}"))
     return 0

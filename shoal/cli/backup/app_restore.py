@@ -1,12 +1,10 @@
 """`shoal app restore`."""
 
 import argparse
-import asyncio
-import sys
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.app_selection import app_name
+from shoal.cli.apps.app_selection import app_name, list_apps
 from shoal.cli.backup.app_backups import (
     add_parser,
     add_source_arguments,
@@ -14,19 +12,20 @@ from shoal.cli.backup.app_backups import (
     named_app,
     named_source,
 )
+from shoal.cli.backup.app_recovery import recover
+from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
 from shoal.cli.backup.restore_time import parse_time
-from shoal.cli.backup.volume_status import POLL_SECONDS, needing_volume_backups, patiently
+from shoal.cli.backup.volume_status import needing_volume_backups
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
-from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import SystemClock
-from shoal.common.error_text import printable
+from shoal.model.api.app_recovery import RecoveryRequest
 from shoal.model.api.shoal_routes import (
     APP_RESTORE,
     APP_RESTORE_CANCEL,
     APP_RESTORE_PLAN,
-    APP_RESTORE_STATUS,
     APP_START_EMPTY,
 )
 from shoal.model.api.volume_backups import (
@@ -36,12 +35,11 @@ from shoal.model.api.volume_backups import (
     RestoreStatus,
     app_command,
 )
-from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
-from shoal.model.formats.wording import utc_text
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 
 
 def add_commands(commands: Subcommands) -> None:
-    parser = add_parser(commands, "restore", "restore an app's volumes from its backups")
+    parser = add_parser(commands, "restore", "restore an app's volumes, or the whole app")
     which = parser.add_mutually_exclusive_group()
     which.add_argument(
         "--at",
@@ -58,11 +56,28 @@ def add_commands(commands: Subcommands) -> None:
         "--node", default="", metavar="NODE", help="the node for volumes whose own is lost"
     )
     for flag, text in (
+        ("--deploy", "also deploy the app from its backup: images, files, variables, secrets"),
         ("--lost", "only volumes whose node is down or removed"),
         ("--no-backup", "do not back up the present data first"),
         ("--dry-run", "show what would be restored"),
     ):
         parser.add_argument(flag, action="store_true", help=text)
+    parser.add_argument(
+        "--from-cluster",
+        default="",
+        type=str.strip,
+        metavar="ID",
+        help="with --deploy: whose app it is, if several clusters have backed up one there",
+    )
+    parser.add_argument(
+        "--skip-volume",
+        dest="skipped",
+        action="append",
+        default=[],
+        type=str.strip,
+        metavar="VOLUME",
+        help="with --deploy: a volume that keeps its data, or starts empty; can be repeated",
+    )
     which.add_argument(
         "--cancel",
         action="store_true",
@@ -83,6 +98,7 @@ def _run(arguments: argparse.Namespace) -> int:
         raise InvalidArgument("--backup is empty: see `shoal app backups`")
     if arguments.cancel and arguments.dry_run:
         raise InvalidArgument("--cancel has no dry run")
+    _check_deploy_flags(arguments)
     if arguments.start_empty:
         others = (arguments.volumes, arguments.node, arguments.lost, arguments.no_backup)
         if arguments.dry_run or arguments.place or any(others):
@@ -92,6 +108,17 @@ def _run(arguments: argparse.Namespace) -> int:
             )
         return run_with_client(arguments, _start_empty)
     at = None if arguments.at is None else parse_time(arguments.at, SystemClock().now())
+    if arguments.deploy:
+        arguments.request = RecoveryRequest(
+            at=at,
+            backup=arguments.backup or "",
+            node=arguments.node,
+            skip_backup=arguments.no_backup,
+            source=named_source(arguments),
+            cluster=arguments.from_cluster,
+            skipped_volumes=tuple(arguments.skipped),
+        )
+        return run_with_client(arguments, recover)
     arguments.request = RestoreRequest(
         at=at,
         backup=arguments.backup or "",
@@ -102,6 +129,23 @@ def _run(arguments: argparse.Namespace) -> int:
         source=named_source(arguments),
     )
     return run_with_client(arguments, _cancel if arguments.cancel else _restore)
+
+
+def _check_deploy_flags(arguments: argparse.Namespace) -> None:
+    if not arguments.deploy:
+        if arguments.from_cluster or arguments.skipped:
+            raise InvalidArgument("--from-cluster and --skip-volume need --deploy")
+    elif arguments.into:
+        raise InvalidArgument(
+            "--deploy keeps the app's name, which its images and settings may contain. For a"
+            " copy, deploy the project under the new name, and use --into without --deploy"
+        )
+    elif arguments.volumes:
+        raise InvalidArgument(
+            "--deploy restores all volumes: leave some out with --skip-volume"
+        )
+    elif arguments.lost or arguments.cancel or arguments.start_empty:
+        raise InvalidArgument("--deploy cannot be used with --lost, --cancel or --start-empty")
 
 
 async def _cancel(client: Client, arguments: argparse.Namespace) -> int:
@@ -127,63 +171,44 @@ async def _start_empty(client: Client, arguments: argparse.Namespace) -> int:
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     source = await named_app(client, arguments)
     app, request = arguments.into or source, replace(arguments.request, from_app=source)
-    with needing_volume_backups(client):
-        plan = await client.call(
-            "POST", APP_RESTORE_PLAN.path(app=app), RestorePlan, body=request
-        )
-    lines = [f"Restore of {app}{_up_to(request)}:", *(f"- {text}" for text in plan.effects)]
-    if arguments.yes or arguments.dry_run or not has_terminal():
-        print(*map(printable, lines), sep="\n", flush=True)
-        if arguments.dry_run:
-            return 0
-        if not arguments.yes:
-            raise FailedPrecondition("there is no terminal for a prompt: confirm with --yes")
-    else:
-        await confirm(lines, f"Restore {app}?")
+    whole = app_command("restore", app, ("--deploy", *_source_flags(arguments)))
+    other_way = f"Without the project, an admin can bring back the app itself: {whole}"
+    try:
+        with needing_volume_backups(client):
+            path = APP_RESTORE_PLAN.path(app=app)
+            plan = await client.call("POST", path, RestorePlan, body=request)
+    except NotFound as error:
+        if await _lacks(client, app, source):
+            raise NotFound(f"{error}\n{other_way}") from error
+        raise
+    hints = [other_way] if not plan.services and await _lacks(client, app, source) else []
+    if not await is_confirmed(arguments, app, request.at, (*plan.effects, *hints)):
+        return 0
     request = replace(request, snapshots=tuple(volume.snapshot for volume in plan.volumes))
     begun = await client.call("POST", APP_RESTORE.path(app=app), RestoreStatus, body=request)
-    try:
-        ended = await _follow(client, begun)
-    except asyncio.CancelledError:
-        cancel = app_command("restore", app, ("--cancel",))
-        print(f"\nThe restore goes on. To end it: {cancel}", file=sys.stderr)
-        raise
-    return _report(ended, plan, arguments.place)
-
-
-def _up_to(request: RestoreRequest) -> str:
-    if (at := request.at) is None:
-        return ""
-    local = f"{at:%Y-%m-%d %H:%M:%S %Z}, which is " if at.utcoffset() else ""
-    return f", from the newest backup up to {local}{utc_text(at)}"
-
-
-async def _follow(client: Client, status: RestoreStatus) -> RestoreStatus:
-    path, run, shown = APP_RESTORE_STATUS.path(app=status.app), status.id, 0
-    while True:
-        for step in status.steps[shown:]:
-            print(printable(step), flush=True)
-        shown = len(status.steps)
-        if status.state is not RestoreState.RUNNING:
-            return status
-        await asyncio.sleep(POLL_SECONDS)
-        status = await patiently(lambda: client.get(path, RestoreStatus))
-        if status.id != run:
-            raise Conflict(f"this restore has ended, and another one of {status.app} has begun")
-
-
-def _report(status: RestoreStatus, plan: RestorePlan, place: str | None) -> int:
-    if status.state is RestoreState.FAILED:
-        hint = "" if "cancelled" in status.error else " `shoal status` shows what to do next."
-        raise FailedPrecondition(f"{status.error.rstrip('.')}.{hint}")
+    status = await follow_restore(client, begun)
     if status.state is RestoreState.WAITING:
         print(f"Deploy {status.app} within a day to finish the restore: shoal deploy")
         return 0
     print(f"Restored {status.app}.")
     if not plan.services:
         print("Deploy the app to use the data: shoal deploy")
-    if status.undo:
-        undo = app_command("restore", status.app, ("--backup", status.undo))
-        hint = " (add --from, unless the cluster has a schedule)" if place else ""
-        print(f"To return to the replaced data{hint}: {undo}")
+    print_undo(status, arguments.place)
     return 0
+
+
+async def _lacks(client: Client, app: str, source: str) -> bool:
+    """Whether `--deploy` could apply."""
+    return app == source and all(
+        other.name != app for other in await list_apps(client) if other.services
+    )
+
+
+def _source_flags(arguments: argparse.Namespace) -> list[str]:
+    flags = {
+        "--from": arguments.place,
+        "--s3-endpoint": arguments.s3_endpoint,
+        "--s3-region": arguments.s3_region,
+        "--s3-ca": arguments.s3_ca,
+    }
+    return [word for flag, value in flags.items() if value for word in (flag, str(value))]

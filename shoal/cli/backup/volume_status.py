@@ -55,14 +55,18 @@ async def patiently(request: Callable[[], Awaitable[T]]) -> T:
 async def wait_for_backups(
     client: Client, path: str, matters: Callable[[VolumeBackup], bool] = lambda _: True
 ) -> VolumeBackupStatus:
-    """Return the status once each volume has been seen without a due or running backup."""
+    """Return the status once each volume and definition has been seen without a due backup."""
     done: set[tuple[str, str, str]] = set()
     tell_at = monotonic() + _QUIET_SECONDS
     while True:
         status = await patiently(lambda: client.get(path, VolumeBackupStatus))
         volumes = {(v.app, v.volume, v.node): v for v in status.volumes if matters(v)}
         done |= {key for key, volume in volumes.items() if not volume.is_busy}
-        if not (busy := sorted({key[1] for key in volumes.keys() - done})):
+        apps = {
+            (one.app, f"the definition of {one.app}", ""): one for one in status.definitions
+        }
+        done |= {key for key, definition in apps.items() if not definition.is_busy}
+        if not (busy := sorted({key[1] for key in {*volumes, *apps} - done})):
             return status
         if monotonic() > tell_at:
             names = first_names(busy, 5)
@@ -154,6 +158,14 @@ def reasons_of(volumes: Iterable[VolumeBackup]) -> list[str]:
 
 def failing(volumes: Iterable[VolumeBackup]) -> list[VolumeBackup]:
     return [volume for volume in volumes if volume.state in _FAILING]
+
+
+def check_definitions(status: VolumeBackupStatus) -> None:
+    if lines := [
+        f"the definition of {d.app}: {d.error}" for d in status.definitions if d.error
+    ]:
+        sys.stdout.flush()
+        raise FailedPrecondition("\n".join(map(printable, lines)))
 
 
 def check_volumes(volumes: Iterable[VolumeBackup]) -> None:

@@ -29,6 +29,9 @@ from shoal.model.api.repositories import Retention
 from shoal.model.backup import Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
 
+WAITING_STEP = "Waiting for the first deploy"
+"""The start of the last step of a restore that is `waiting`."""
+
 
 class VolumeSelection(FullJSON, frozen=True, kw_only=True):
     """The apps whose volumes the schedule covers; all, also future ones, if `apps` is empty."""
@@ -127,6 +130,15 @@ class UncoveredData(FullJSON, frozen=True, kw_only=True):
     reason: str
 
 
+class DefinitionStatus(FullJSON, frozen=True, kw_only=True):
+    """The backup state of an app's definition; `saved_at` is when it was last up to date."""
+
+    app: str
+    saved_at: datetime | None = None
+    is_busy: bool = False
+    error: str = ""
+
+
 class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
     """The volumes and their last backups at the manager's time `now`.
 
@@ -138,13 +150,18 @@ class VolumeBackupStatus(FullJSON, frozen=True, kw_only=True):
     selection: VolumeSelection | None = None
     volumes: tuple[VolumeBackup, ...] = ()
     uncovered: tuple[UncoveredData, ...] = ()
+    definitions: tuple[DefinitionStatus, ...] = ()
 
 
 class BackupRequest(FullJSON, frozen=True, kw_only=True):
-    """Back up an app now. `fresh` also backs up `paused` volumes, and resumes their backups."""
+    """Back up an app now. `fresh` also backs up `paused` volumes, and resumes their backups.
+
+    `with_definition` also backs up an app that has no volumes.
+    """
 
     volumes: tuple[str, ...] = ()
     fresh: bool = False
+    with_definition: bool = False
 
 
 class BackupSource(FullJSON, frozen=True, kw_only=True):

@@ -1,0 +1,44 @@
+"""Gives a restored app's service, as it is created, what its `AppArrival` has for it. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.view import View
+from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
+from shoal.model.app_definitions import AppArrival
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.versions import app_of
+from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.objects import Service
+from shoal.model.volumes.locations import AnonymousVolumes
+
+
+def arriving(
+    view: View, service: Service, now: datetime, *, may_stop: bool, by_admin: bool
+) -> Iterator[Change]:
+    """Yield the changes to write with the new service, so that no task comes before them."""
+    name, record = service.spec.name, view.keyed(AppArrival, app_of(service.spec.labels))
+    if record is None or (arrival := record.services.get(name)) is None:
+        return
+    if arrival.is_stopped and may_stop:
+        key = ServiceStop.id_for(service.id)
+        yield Create(ServiceStop(id=key, updated_at=now, spec_version=service.spec_version))
+    if (paths := arrival.anonymous) is not None:
+        yield Create(
+            AnonymousVolumes(
+                id=AnonymousVolumes.id_for(service.id),
+                node_id=paths.node_id,
+                hostname=paths.hostname,
+                names=paths.names,
+            )
+        )
+    # What a deployer wrote stays marked. A deployer's own write adds these records itself.
+    if by_admin and arrival.private_names:
+        key = PrivateRouteNames.id_for(service.id)
+        yield Create(PrivateRouteNames(id=key, names=arrival.private_names))
+    if by_admin and arrival.is_deployers_sidecar:
+        yield Create(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
+    rest = {other: found for other, found in record.services.items() if other != name}
+    yield Update(replace(record, services=rest)) if rest else Delete(record)

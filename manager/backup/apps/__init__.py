@@ -1,0 +1,1 @@
+"""Backups of the definitions of apps, and restoring an app without its project."""

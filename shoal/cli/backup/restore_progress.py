@@ -1,0 +1,82 @@
+"""Confirms a restore of an app, and follows its volumes."""
+
+import argparse
+import asyncio
+import sys
+from collections.abc import Sequence
+from datetime import datetime
+
+from shoal.cli.backup.volume_status import POLL_SECONDS, patiently
+from shoal.cli.client.api import Client
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.common.error_text import printable
+from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
+from shoal.model.api.volume_backups import (
+    WAITING_STEP,
+    RestoreState,
+    RestoreStatus,
+    app_command,
+)
+from shoal.model.errors import Conflict, FailedPrecondition
+from shoal.model.formats.wording import utc_text
+
+
+async def is_confirmed(
+    arguments: argparse.Namespace, app: str, at: datetime | None, effects: Sequence[str]
+) -> bool:
+    """Show the plan. Return False for a dry run, and raise unless the user agrees."""
+    lines = [f"Restore of {app}{_up_to(at)}:", *(f"- {text}" for text in effects)]
+    if arguments.yes or arguments.dry_run or not has_terminal():
+        print(*map(printable, lines), sep="\n", flush=True)
+        if not (arguments.yes or arguments.dry_run):
+            raise FailedPrecondition("there is no terminal for a prompt: confirm with --yes")
+    else:
+        await confirm(lines, f"Restore {app}?")
+    return not arguments.dry_run
+
+
+def _up_to(at: datetime | None) -> str:
+    if at is None:
+        return ""
+    local = f"{at:%Y-%m-%d %H:%M:%S %Z}, which is " if at.utcoffset() else ""
+    return f", from the newest backup up to {local}{utc_text(at)}"
+
+
+async def follow_restore(
+    client: Client, status: RestoreStatus, *, will_deploy: bool = False
+) -> RestoreStatus:
+    """Print the steps while the restore is running; raise if it fails."""
+    shown = 0
+    try:
+        while True:
+            for step in status.steps[shown:]:
+                if not (will_deploy and step.startswith(WAITING_STEP)):
+                    print(printable(step), flush=True)
+            shown = len(status.steps)
+            if status.state is not RestoreState.RUNNING:
+                return status
+            status = await next_status(client, status)
+    except asyncio.CancelledError:
+        cancel = app_command("restore", status.app, ("--cancel",))
+        rest = ", but deploys nothing: run the command again afterwards" if will_deploy else ""
+        print(f"\nThe restore goes on{rest}. To end it: {cancel}", file=sys.stderr)
+        raise
+
+
+async def next_status(client: Client, before: RestoreStatus) -> RestoreStatus:
+    await asyncio.sleep(POLL_SECONDS)
+    path = APP_RESTORE_STATUS.path(app=before.app)
+    status = await patiently(lambda: client.get(path, RestoreStatus))
+    if status.id != before.id:
+        raise Conflict(f"this restore has ended, and another one of {status.app} has begun")
+    if status.state is RestoreState.FAILED:
+        hint = "" if "cancelled" in status.error else " `shoal status` shows what to do next."
+        raise FailedPrecondition(f"{status.error.rstrip('.')}.{hint}")
+    return status
+
+
+def print_undo(status: RestoreStatus, place: str | None) -> None:
+    if status.undo:
+        undo = app_command("restore", status.app, ("--backup", status.undo))
+        hint = " (add --from, unless the cluster has a schedule)" if place else ""
+        print(f"To return to the replaced data{hint}: {undo}")
