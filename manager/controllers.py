@@ -8,14 +8,13 @@ and stops the whole manager.
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from manager import backup_controllers
 from manager.agents import agent_http
 from manager.apps.rollout.controller import Rollouts
 from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.returning_managers import ReturningManagers
-from manager.backup.scheduled_backups import ScheduledBackups
 from manager.ca.root_rotation import RootRotation
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.disk_reserve import keep_disk_reserve
@@ -45,6 +44,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.backup import BackupSchedule
 from shoal.model.canary.records import Canary
@@ -59,10 +59,6 @@ from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
-
-if TYPE_CHECKING:
-    from manager.backup.volumes.storages import Storages
-    from manager.images.transfer import ImageTransfer
 
 
 def _every(seconds: float) -> Backoff:
@@ -91,59 +87,12 @@ def _has_backup_schedule(view: View) -> bool:
     return bool(view.all_keyed(BackupSchedule))
 
 
-def _storages(m: ManagerParts) -> "Storages":
-    from manager.backup.volumes.storages import Storages
-
-    return Storages(m.memory, m.sealer, m.env.open_volume_backups)
-
-
-def _node_images(m: ManagerParts) -> "ImageTransfer":
-    from manager.images.transfer import ImageTransfer
-
-    return ImageTransfer(m.image_hosts, m.env.agents)
-
-
-def _backups(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.images.saving import ImageBackups
-    from manager.backup.images.verification import ImageVerifier
-
-    images = ImageBackups(m.memory, c.commit, _storages(m), _node_images(m), m.clock)
-    verify = ImageVerifier(m.memory, c.commit, _storages(m), m.clock).verify
-    return ScheduledBackups(
-        m.memory, c.commit, m.env.save_backup, m.clock, images, verify
-    ).reconcile
-
-
-def _image_recovery(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.images.recovery import ImageRecovery
-
-    return ImageRecovery(m.memory, c.commit, _storages(m), _node_images(m), m.clock).reconcile
-
-
 def _has_volume_backups(view: View) -> bool:
     return bool(
         view.all_keyed(VolumeSchedule)
         or view.all_keyed(VolumeBackupRecord)
         or view.all_keyed(AppRestore)
     )
-
-
-def _volume_backups(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.volumes.controller import VolumeBackups
-    from manager.backup.volumes.job_tools import JobTools
-    from manager.backup.volumes.node_jobs import NodeJobs
-    from manager.backup.volumes.node_volumes import NodeVolumes
-
-    tools = JobTools(
-        memory=m.memory,
-        commit=c.commit,
-        clock=m.clock,
-        storages=_storages(m),
-        node_jobs=NodeJobs(m.memory, m.env.agents, m.sealer),
-        node_volumes=NodeVolumes(m.env.agents),
-        writer=m.operations.writer,
-    )
-    return VolumeBackups(tools, c.jobs).reconcile
 
 
 def _has_autoscaling(view: View) -> bool:
@@ -296,7 +245,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "backups",
         Scope.LEADER,
-        _backups,
+        backup_controllers.cluster_backups,
         woken_by=(BackupSchedule, Cluster),
         needed_if=_has_backup_schedule,
         imports=(
@@ -308,7 +257,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "image recovery",
         Scope.LEADER,
-        _image_recovery,
+        backup_controllers.image_recovery,
         woken_by=(BackupSchedule, ImageBackup, Node, Service),
         batch_seconds=0.5,
         needed_if=lambda view: bool(view.all_keyed(ImageBackup)),
@@ -317,7 +266,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "volume backups",
         Scope.LEADER,
-        _volume_backups,
+        backup_controllers.volume_backups,
         woken_by=(
             *(BackupSchedule, VolumeSchedule, VolumeBackupRecord, AppRestore),
             *(VolumeClaim, AnonymousVolumes, VolumeHold, Service, Node),
@@ -326,6 +275,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         batch_seconds=0.2,
         needed_if=_has_volume_backups,
         imports=("manager.backup.volumes.controller",),
+    ),
+    Controller(
+        "definition backups",
+        Scope.LEADER,
+        backup_controllers.definition_backups,
+        woken_by=(BackupSchedule, VolumeSchedule, VolumeBackupRecord, DefinitionBackup),
+        batch_seconds=0.2,
+        needed_if=lambda view: bool(view.all_keyed(VolumeSchedule)),
+        imports=("manager.backup.apps.saving", "manager.images.transfer"),
     ),
     Controller(
         "canaries",

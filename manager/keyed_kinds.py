@@ -26,6 +26,7 @@ from shoal.model.access.records import (
 )
 from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.app_definitions import AppArrival, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
@@ -131,6 +132,8 @@ KINDS = (
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(SettingsHold, Owner.APP, Lifetime.DATA),

@@ -65,6 +65,7 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
     router.bind_lazily("mesh", partial(load_mesh, backend))
     router.bind_lazily("observability", partial(load_observability, backend))
+    router.bind_lazily("recovery", partial(load_recovery, backend))
     ContainerHandlers(backend).add_to(router)
     return router
 
@@ -127,6 +128,14 @@ async def load_observability(backend: Backend) -> tuple[object, ...]:
     from manager.api.observability.routes import ObservabilityHandlers
 
     return (ObservabilityHandlers(backend),)
+
+
+async def load_recovery(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers that restore an app without its project."""
+    await import_in_thread("manager.api.app_recovery")
+    from manager.api.app_recovery import RecoveryHandlers
+
+    return (RecoveryHandlers(backend),)
 
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:

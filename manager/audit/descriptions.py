@@ -23,6 +23,7 @@ from shoal.model.access.records import (
 )
 from shoal.model.alerts import AlertSilence
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.app_definitions import AppArrival, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.domains import AppDomains
@@ -118,6 +119,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | DeployerSidecar()
                 | AppImages()
                 | PrivateRouteNames()
+                | AppArrival()
+                | DefinitionBackup()
                 | ImageBackup()
                 | ImageRecoveryFailure()
                 | TakenOver()

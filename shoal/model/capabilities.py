@@ -32,6 +32,7 @@ class Capability(Enum):
     SIDECARS = "0.3", "a namespace of another service"
     TLS_PORTS = "0.3", "a domain for a port with its own TLS"
     VOLUME_BACKUPS = "0.3", "a scheduled backup of volumes"
+    APP_DEFINITIONS = "0.4", "restoring an app without its project"
     RESTORE_TESTS = "0.4", "a restore test"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"
 

@@ -27,6 +27,7 @@ OTHERS = {
         "apps/plan/risks.py:_without_volumes",
         "apps/rollout/canary/gate.py:_begin",
         "apps/rollout/resuming.py:_before",
+        "backup/apps/volume_plan.py:_with_services",
     ),
     "the service is in no version: a one-off task, a canary's candidate, or Traefik": (
         "apps/commands/runs.py:create",
@@ -38,10 +39,11 @@ OTHERS = {
         "apps/commands/single_changes.py:_updated",
     ),
     "it is part of an Engine API update": ("apps/rollout/scaling.py:client_update",),
-    "the spec is that of a node, a network, the cluster, a schedule or a step": (
+    "the spec is that of a node, a network, the cluster, a schedule, a step or a backup": (
         "api/live/drain_forecast.py:drain_forecast",
         "apps/rollout/service_rollout.py:_follow_conversion",
         "apps/specs/shared_objects.py:network_changes",
+        "backup/apps/intent.py:fitted",
         "backup/restore/takeover.py:end_past_drains",
         "backup/returning_managers.py:_promote_if_worker",
         "backup/schedule.py:retime",

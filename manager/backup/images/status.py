@@ -43,11 +43,11 @@ def needed_images(view: View) -> list[NeededImage]:
         versions = view.all_keyed(AppVersion, app)
         if (last := max(versions, key=lambda each: each.number, default=None)) is not None:
             specs += last.services.values()
-    found = {(image.owner, image.digest): image for spec in specs for image in _images_of(spec)}
+    found = {(image.owner, image.digest): image for spec in specs for image in images_of(spec)}
     return [found[key] for key in sorted(found)]
 
 
-def _images_of(spec: ServiceSpec) -> Iterator[NeededImage]:
+def images_of(spec: ServiceSpec) -> Iterator[NeededImage]:
     app = app_of(spec.labels)
     for name in image_names(spec):
         # Nodes delete a data image once its volume is filled, unless the service is global.

@@ -69,6 +69,7 @@ class ImageVerifier:
             async with (
                 asyncio.timeout(_LONGEST.total_seconds()),
                 self._storages.open(source) as repositories,
+                repositories.images().lock,
             ):
                 if await (repository := repositories.of_apps()).exists():
                     await repository.verify(record.passes)

@@ -1,6 +1,6 @@
 """The restic repositories at a destination: `volumes/NAME` for each volume.
 
-`apps/CLUSTER` has the images of a cluster's apps. No node is ever granted access to it.
+`apps/CLUSTER` has the images and definitions of a cluster's apps. No node gets access to it.
 
 They are found and opened with the destination and its credentials alone, without the store.
 """
@@ -160,10 +160,14 @@ class Repositories:
                 await repository.create()
         return repository
 
-    def images(self) -> ImageRepository:
-        """Return the cluster's images. Their repository is created with the first one."""
-        files = RepositoryFiles(self._storage, self._cluster, APPS)
-        prefix = prefix_of(self._cluster)
+    async def clusters(self) -> list[str]:
+        """Return the short IDs of the clusters that have a folder of apps, sorted."""
+        return sorted(filter(VOLUME_NAME.fullmatch, await self._storage.folders(APPS)))
+
+    def images(self, cluster: str = "") -> ImageRepository:
+        """Return the apps of this or another cluster. The first one creates the repository."""
+        files = RepositoryFiles(self._storage, cluster or self._cluster, APPS)
+        prefix = prefix_of(cluster or self._cluster)
         return ImageRepository(self._of_files(files), self._storage, files.folder, prefix)
 
     def of_apps(self) -> Repository:

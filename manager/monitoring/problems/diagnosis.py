@@ -5,6 +5,7 @@ from collections.abc import Container, Iterable, Sequence
 
 from manager.monitoring.problems import (
     cluster,
+    definition_backups,
     hosts,
     image_backups,
     ingress,
@@ -84,6 +85,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *volume_backups.backup_risks(view, facts),
         *failed_restores(view),
         *image_backups.image_backup_problems(view),
+        *definition_backups.definition_backup_problems(view),
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, broken),
         *unserved_domains(view),

@@ -9,7 +9,12 @@ import msgspec
 
 from shoal.cli.backup import files, image_status, places, schedule_change, volume_schedule
 from shoal.cli.backup.restore import describe
-from shoal.cli.backup.volume_status import check_volumes, failing, print_status
+from shoal.cli.backup.volume_status import (
+    check_definitions,
+    check_volumes,
+    failing,
+    print_status,
+)
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.model.api.schedule_changes import DEFAULT_KEEP
@@ -223,5 +228,7 @@ def _print(status: BackupStatus, volumes: VolumeBackupStatus | None) -> int:
     if status.overdue or status.paused:
         raise FailedPrecondition(status.overdue or status.paused)
     image_status.check_images(status.images)
-    check_volumes(volumes.volumes if volumes is not None else ())
+    if volumes is not None:
+        check_volumes(volumes.volumes)
+        check_definitions(volumes)
     return 0

@@ -20,6 +20,7 @@ Feature = Literal[
     "lifecycle",
     "mesh",
     "observability",
+    "recovery",
     "replication",
     "self-test",
     "traffic",

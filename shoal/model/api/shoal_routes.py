@@ -297,6 +297,18 @@ APP_RESTORE_CANCEL = Route(
 APP_START_EMPTY = Route(
     "POST", "/shoal/v1/apps/{app}/restore/start-empty", DEPLOYER, feature="backups"
 )
+APP_RECOVERY_PLAN = Route(
+    "POST", "/shoal/v1/apps/{app}/recovery/plan", ADMIN, stream=True, feature="recovery"
+)
+APP_RECOVERY_VOLUMES = Route(
+    "POST", "/shoal/v1/apps/{app}/recovery/volumes", ADMIN, feature="recovery"
+)
+APP_RECOVERY_DEPLOY = Route(
+    "POST", "/shoal/v1/apps/{app}/recovery/deploy", ADMIN, stream=True, feature="recovery"
+)
+APP_RECOVERY_FOLLOW = Route(
+    "POST", "/shoal/v1/apps/{app}/recovery/follow", ADMIN, stream=True, feature="recovery"
+)
 
 # Backups and moves of volumes; `?name=` selects the volume, and `&node=` another node
 VOLUME_STATUS = Route("GET", "/shoal/v1/volume", ADMIN, stream=True)

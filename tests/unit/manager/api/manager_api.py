@@ -24,6 +24,7 @@ from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
 from manager.control.operations import Operations, RandomSources
 from manager.controller_runner import Context, Reconcile
+from manager.images.hosts import ImageHosts
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit
@@ -116,6 +117,7 @@ class Manager:
         self.leading: asyncio.Task[None] | None = None
         self.dns: dict[str, set[str]] = {}
         self.backend.resolve = self._resolve
+        self.backend.image_hosts = ImageHosts(self.memory, self.agents, 7946)
 
     async def _resolve(self, name: str) -> set[str]:
         return self.dns.get(name, set())
