@@ -56,6 +56,7 @@ from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
+from shoal.model.recreation import Recreation
 from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
@@ -191,6 +192,7 @@ KINDS = (
     Kind(RequestedBackups, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageVerification, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(TakenOver, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(Recreation, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
     Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(ImageRecoveryFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled

@@ -56,6 +56,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.recreation import Recreation
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import RestoreTestRecord
@@ -127,6 +128,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | FormerSchedule()
                 | RequestedBackups()
                 | ImageVerification()
+                | Recreation()
             ):
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():

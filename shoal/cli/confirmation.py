@@ -21,12 +21,17 @@ def has_terminal() -> bool:
 
 async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
     """Show the lines and prompt on the terminal. Raise unless the answer is yes."""
-    text = "".join(f"{printable(line)}\n" for line in lines) + f"{question} [y/N] "
+    if (await ask(lines, f"{question} [y/N] ")).lower() not in ("y", "yes"):
+        raise FailedPrecondition("cancelled")
+
+
+async def ask(lines: Sequence[str], prompt: str) -> str:
+    """Show the lines and prompt on the terminal; return the answer."""
+    text = "".join(f"{printable(line)}\n" for line in lines) + prompt
     print(text, end="", file=sys.stderr, flush=True)
     terminal = sys.stdin.fileno()
     if not sys.stderr.isatty():  # otherwise the command would wait on an invisible prompt
         with suppress(OSError):  # the terminal may be open for reading only
             os.write(terminal, text.encode(errors="replace"))
     await wait_until_readable(terminal)  # a blocking read would ignore Ctrl-C
-    if os.read(terminal, 4096).strip().lower() not in (b"y", b"yes"):
-        raise FailedPrecondition("cancelled")
+    return os.read(terminal, 4096).decode(errors="replace").strip()

@@ -90,7 +90,7 @@ async def _plan(client: Client, route: Route, request: object) -> VolumeChange:
     return await client.call("POST", route.path(), VolumeChange, body=request, query=_CHECK)
 
 
-async def _carry_out(client: Client, route: Route, request: object) -> VolumeChange:
+async def carry_out(client: Client, route: Route, request: object) -> VolumeChange:
     change = await client.call("POST", route.path(), VolumeChange, body=request)
     await _wait_for(client, change.volumes)
     return change
@@ -110,7 +110,7 @@ async def _replicate(client: Client, arguments: argparse.Namespace) -> int:
     )
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
     _print_effects(plan)
-    change = await _carry_out(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
+    change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
     statuses = {status.name: status for status in await patiently(lambda: _statuses(client))}
     for name in change.volumes:
         status = statuses.get(name)
@@ -133,7 +133,7 @@ async def _promote(client: Client, arguments: argparse.Namespace) -> int:
         if plan.volumes and not arguments.yes:
             raise FailedPrecondition("nothing was changed: add --yes to use this copy")
     if plan.volumes:
-        change = await _carry_out(client, shoal_routes.REPLICATED_VOLUME_PROMOTE, request)
+        change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_PROMOTE, request)
         print(printable(f"Services now use {', '.join(change.volumes)} on {change.node}"))
         await _wait_for_services(client, change)
     return 0
@@ -155,7 +155,7 @@ async def move(client: Client, names: tuple[str, ...], arguments: argparse.Names
         primary = next(s for s in await _statuses(client) if s.name == names[0]).copies[0]
         source = await find_volume(client, names[0], primary.node)
         await source.run_hook(arguments.before, arguments.hook_user)
-    change = await _carry_out(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
+    change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
     print(printable(f"Moved {', '.join(change.volumes)} to {change.node}"), flush=True)
     await _wait_for_services(client, change)
     target = await find_volume(client, names[0], arguments.to)

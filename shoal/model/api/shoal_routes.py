@@ -263,6 +263,11 @@ BACKUP_RUN = Route("POST", "/shoal/v1/backup/schedule/run", ADMIN)
 BACKUP_RESTORE = Route("POST", "/shoal/v1/restore", ADMIN, audit="backup restore")
 TAKE_OVER_STATUS = Route("GET", "/shoal/v1/take-over", ADMIN, stream=True)
 TAKE_OVER = Route("POST", "/shoal/v1/take-over", ADMIN)
+RECREATE = Route("POST", "/shoal/v1/recreate", ADMIN, audit="backup recreate")
+RECREATION_STATUS = Route("GET", "/shoal/v1/recreation", ADMIN, stream=True, feature="backups")
+RECREATION_CONTINUE = Route("POST", "/shoal/v1/recreation", ADMIN, feature="backups")
+RECREATION_RESTORE = Route("POST", "/shoal/v1/recreation/restore", ADMIN, feature="backups")
+RECREATION_START = Route("POST", "/shoal/v1/recreation/start", ADMIN, feature="backups")
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 
 # Scheduled backups of volumes, and restoring an app

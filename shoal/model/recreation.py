@@ -1,0 +1,103 @@
+"""A cluster that `shoal cluster create --from` has made from a backup, on other hosts.
+
+    POST /shoal/v1/recreate                      a line of Origin, then a snapshot -> Contents
+    GET  /shoal/v1/recreation                    RecreationStatus, or null in another cluster
+    POST /shoal/v1/recreation                    Origin; once the hosts have joined
+    POST /shoal/v1/recreation/restore            LostDataRequest -> LostDataRestore
+    POST /shoal/v1/recreation/start              StartRequest
+
+The first route is a host's, and none of an earlier version: it cannot be taken for a restore.
+"""
+
+from collections.abc import Mapping
+from datetime import datetime
+
+from msgspec import field
+
+from shoal.model.api.volume_backups import BackupSource, RestoreStatus
+from shoal.model.formats.json_names import FullJSON
+from shoal.model.objects import KeyedObject
+
+RECREATED = "cluster"
+
+
+class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """What the new cluster remembers of the old one, keyed by `RECREATED`.
+
+    Attributes:
+        mark: tells this cluster from others with its ID.
+        at: volumes are restored from their newest backups up to this time.
+        labels: those of the old nodes by hostname, until a new node with that name has them.
+        held: the spec versions of the services that are stopped until their app has its data.
+        without_data: the services that are stopped, because their volumes belong to old nodes.
+        replicated: the volumes that had two copies.
+        excluded: the volumes that begin empty, because a label keeps them out of the backups.
+    """
+
+    table = "recreation"
+    mark: str
+    backup_taken_at: datetime
+    at: datetime | None = None
+    labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    held: Mapping[str, int] = field(default_factory=dict)
+    without_data: tuple[str, ...] = ()
+    replicated: tuple[str, ...] = ()
+    excluded: tuple[str, ...] = ()
+
+
+class Origin(FullJSON, frozen=True, kw_only=True):
+    """Where the images and volumes are; without a `source`, at the schedule's place."""
+
+    source: BackupSource | None = None
+    at: datetime | None = None
+
+
+class LostDataRequest(FullJSON, frozen=True, kw_only=True):
+    """Restore those volumes of an app that are still on nodes of the old cluster."""
+
+    app: str = ""
+
+
+class LostDataRestore(FullJSON, frozen=True, kw_only=True):
+    """The restore that runs now, if any, and sentences about the volumes that it leaves out."""
+
+    restore: RestoreStatus | None = None
+    restored: tuple[str, ...] = ()
+    left_out: tuple[str, ...] = ()
+
+
+class StartRequest(FullJSON, frozen=True, kw_only=True):
+    """Start the held services, except those of the apps that still get their data."""
+
+    except_apps: tuple[str, ...] = ()
+
+
+class RecreatedService(FullJSON, frozen=True, kw_only=True):
+    """A service that should run. `is_stuck`: waiting is unlikely to make it ready."""
+
+    name: str
+    app: str = ""
+    is_ready: bool = False
+    is_stuck: bool = False
+    reason: str = ""
+
+
+class RecreationStatus(FullJSON, frozen=True, kw_only=True):
+    """How far the new cluster is.
+
+    Attributes:
+        awaited_images: the apps whose images are still to be fetched from the backups.
+        awaited_data: the apps that have a volume on an old node, or a running restore.
+        to_replicate: restored volumes that had two copies, and can get their second one now.
+        obstacles: sentences about what keeps apps from running with their data.
+        remarks: sentences about what else the user has to do or know.
+    """
+
+    cluster_id: str
+    backup_taken_at: datetime
+    awaited_images: tuple[str, ...] = ()
+    awaited_data: tuple[str, ...] = ()
+    to_replicate: tuple[str, ...] = ()
+    services: tuple[RecreatedService, ...] = ()
+    obstacles: tuple[str, ...] = ()
+    remarks: tuple[str, ...] = ()
