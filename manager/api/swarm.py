@@ -9,7 +9,7 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.api.services import version_of
-from manager.api.wire.swarm import info_json, swarm_json, warnings
+from manager.api.wire.swarm import cluster_json, info_json, swarm_json, warnings
 from manager.backup.status import overdue
 from manager.control.cluster import RotateFlags, cluster_tls
 from manager.control.networks import route_conflicts_of
@@ -17,6 +17,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.errors import Unavailable
+from shoal.model.recreation import RECREATED, Recreation
 from shoal.model.spec.cluster import ClusterSpec, UnlockRequest
 from shoal.model.validate.cluster import raft_warnings
 
@@ -87,6 +88,9 @@ class SwarmHandlers:
         cluster = operations.memory.loaded_cluster()
         nodes = list(operations.memory.nodes())
         swarm = info_json(operations.me, nodes, cluster, cluster_tls(cluster))
+        if (recreation := operations.memory.keyed(Recreation, RECREATED)) is not None:
+            marked = {"Recreation": recreation.mark}
+            swarm |= {"Cluster": cluster_json(cluster, cluster_tls(cluster)) | marked}
         if error:
             swarm |= {"Error": error}
         this_node = operations.memory.node(operations.me)

@@ -65,7 +65,7 @@ async def connect_to_manager(
 
 def _check_manager(cluster: SavedCluster, node: SavedNode, state: SwarmState) -> None:
     """A host that was set up anew may be in another cluster, which must not get the command."""
-    if state.cluster.id != cluster.id if state.cluster.id else state.node_id != node.node_id:
+    if state.cluster.key != cluster.id if state.cluster.id else state.node_id != node.node_id:
         raise FailedPrecondition(f"{node.url} is no longer in the cluster")
     if not state.control_available:
         raise FailedPrecondition(f"{node.url}: {state.error or 'it is not a manager'}")

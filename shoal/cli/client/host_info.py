@@ -16,9 +16,19 @@ _ANSWER_SECONDS = 60
 
 
 class ClusterIdentity(SwarmJSON, frozen=True, kw_only=True):
-    """`id` is empty on a worker, and on a manager that has no quorum."""
+    """`id` is empty on a worker, and on a manager that has no quorum.
+
+    Attributes:
+        recreation: tells a cluster that was created from a backup from others with its ID.
+    """
 
     id: str = ""
+    recreation: str = ""
+
+    @property
+    def key(self) -> str:
+        """What identifies it among the saved clusters."""
+        return f"{self.id}/{self.recreation}" if self.recreation else self.id
 
 
 class SwarmState(SwarmJSON, frozen=True, kw_only=True):

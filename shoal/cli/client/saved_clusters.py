@@ -31,7 +31,7 @@ class SavedCluster(Struct, kw_only=True):
     """A cluster as it was last seen. Commands try its managers in the order of `nodes`.
 
     Attributes:
-        id: the cluster's ID; empty until it has been created.
+        id: the `key` of its `ClusterIdentity`; empty until it has been created.
         first_key: while `cluster create` is unfinished, the first host's public WireGuard key.
         removed: the IDs of nodes that `node rm` removed; their hosts may join again.
     """

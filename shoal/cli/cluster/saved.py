@@ -162,7 +162,7 @@ async def _connect(arguments: argparse.Namespace) -> int:
         node = SavedNode(
             node_id=state.node_id, name=info.name, url=endpoint.url, is_manager=True
         )
-        managers.setdefault(state.cluster.id, []).append(node)
+        managers.setdefault(state.cluster.key, []).append(node)
     if len(managers) > 1:
         one, other, *_ = (nodes[0].url for nodes in managers.values())
         raise InvalidArgument(f"{one} and {other} are in different clusters")

@@ -8,6 +8,7 @@ import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.cluster.node_listing import NodeOverview, print_overview, read_overview
 from shoal.cli.subcommands import Subcommands
@@ -28,7 +29,8 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.json:
         print(msgspec.json.encode(overview).decode())
         return 0
-    saved = SavedClusters.load(os.environ).of_cluster_id(overview.cluster.id)
+    key = (await swarm_state(client)).cluster.key or overview.cluster.id
+    saved = SavedClusters.load(os.environ).of_cluster_id(key)
     name = saved.name if saved else overview.cluster.id
     print(printable(f"Cluster {name}, through {client.url}"))
     print(f"{_quorum(overview)}\n")

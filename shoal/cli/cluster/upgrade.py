@@ -282,7 +282,7 @@ async def _read_nodes(manager: Client) -> list[ClusterNode]:
 
 async def _saved_destinations(manager: Client) -> list[str]:
     nodes = await _read_nodes(manager)
-    cluster_id = (await swarm_state(manager)).cluster.id
+    cluster_id = (await swarm_state(manager)).cluster.key
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
     found = [entry.url for node in nodes if saved and (entry := saved.node(node.id))]
     if not found:
@@ -297,7 +297,7 @@ async def _save_destinations(
     manager: Client, nodes: Sequence[ClusterNode], targets: dict[str, Target]
 ) -> None:
     """Add the destinations that a saved cluster lacks, for the next upgrade."""
-    cluster_id = (await swarm_state(manager)).cluster.id
+    cluster_id = (await swarm_state(manager)).cluster.key
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
     for node in nodes:
         if saved and not saved.node(node.id):

@@ -68,7 +68,7 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
         await enrollment.install(new, cluster)
 
         async def join(recruit: Recruit) -> None:
-            cluster_id = info.swarm.cluster.id
+            cluster_id = info.swarm.cluster.key
             await enrollment.join(
                 cluster, cluster_id, recruit, arguments.role, has_mesh=has_mesh
             )

@@ -58,7 +58,7 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     nodes = await find_nodes(client, arguments.nodes)
     nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
     async with remaining_manager(client, nodes) as cluster:
-        cluster_id = (await swarm_state(cluster)).cluster.id
+        cluster_id = (await swarm_state(cluster)).cluster.key
         await _confirm(
             [f"warning: {text}" for text in await _losses(cluster, nodes)], arguments
         )

@@ -75,7 +75,7 @@ async def _repair(cluster: Client, arguments: argparse.Namespace) -> int:
                     url=host.endpoint.url,
                     is_manager=peer.is_manager,
                 )
-                update_cluster(state.cluster.id, lambda saved: saved.put(node))
+                update_cluster(state.cluster.key, lambda saved: saved.put(node))
                 progress.done(host.name, "Repaired", f"{peer.name} reaches a manager")
 
             await progress.on_each(hosts, repair)

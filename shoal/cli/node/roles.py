@@ -51,7 +51,7 @@ async def remaining_manager(client: Client, leaving: Sequence[Node]) -> AsyncIte
     if state.node_id not in ids:
         yield client
         return
-    saved = SavedClusters.load(os.environ).of_cluster_id(state.cluster.id)
+    saved = SavedClusters.load(os.environ).of_cluster_id(state.cluster.key)
     if saved is None or not any(saved.node(node.id) for node in staying):
         raise FailedPrecondition(
             f"{client.url} is one of these managers, and cannot finish the change itself: run"
@@ -68,7 +68,7 @@ async def change_role(cluster: Client, node: Node, role: str) -> None:
         if entry := saved.node(node.id):
             entry.is_manager = role == "manager"
 
-    cluster_id = (await swarm_state(cluster)).cluster.id
+    cluster_id = (await swarm_state(cluster)).cluster.key
     await set_role(cluster, node.id, role)
     update_cluster(cluster_id, save)
     await wait_for_role(cluster, node.id, must_be_ready=role == "manager")
