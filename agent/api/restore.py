@@ -22,6 +22,7 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.objects import NodeDescription, NodeReport
 
 _SNAPSHOT_BYTES = 1 << 30
+_LINE_BYTES = 512 << 10
 
 
 class RestoreHandlers:
@@ -55,6 +56,13 @@ class RestoreHandlers:
         )
         return call.json_bytes(answer)
 
+    @handles(shoal_routes.RECREATE)
+    async def recreate(self, call: Call) -> web.StreamResponse:
+        body, address = await _snapshot(call, after_line=True), call.text("advertise")
+        return call.json_bytes(
+            await self._commands.recreate(body, await self._state(), address)
+        )
+
     @handles(shoal_routes.BACKUP_VERIFY)
     async def verify(self, call: Call) -> web.StreamResponse:
         if self._membership.is_manager:
@@ -87,7 +95,7 @@ class RestoreHandlers:
         )
 
 
-async def _snapshot(call: Call) -> bytes:
+async def _snapshot(call: Call, *, after_line: bool = False) -> bytes:
     """Read the whole backup first, so that a failed upload never stops a manager."""
     # Not `raw_body`: a large backup over a slow link would exceed its timeout.
     chunks, size = [], 0
@@ -97,6 +105,7 @@ async def _snapshot(call: Call) -> bytes:
         if max(size, call.request.content_length or 0) > _SNAPSHOT_BYTES:
             raise InvalidArgument(f"a backup has {_SNAPSHOT_BYTES} bytes at most")
     snapshot = await asyncio.to_thread(b"".join, chunks)
-    if not snapshot.startswith(b"\x1f\x8b"):
+    start = snapshot.find(b"\n", 0, _LINE_BYTES) + 1 if after_line else 0
+    if not snapshot.startswith(b"\x1f\x8b", start):
         raise InvalidArgument("the body must be the decrypted content of a backup file")
     return snapshot

@@ -20,7 +20,7 @@ from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.pki.certificates import Role, new_key_pem
 from shoal.common.pki.identity import Identity
 from shoal.model.api.mesh import MeshCandidate, MeshHostOptions, MeshMembership
-from shoal.model.api.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY
+from shoal.model.api.shoal_routes import BACKUP_RESTORE, BACKUP_VERIFY, RECREATE
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
@@ -251,16 +251,30 @@ class JoinAndLeave:
                 return await self._cluster.manager.restore_in_place(
                     target, snapshot, own, address
                 )
-            await self._choose_addresses(advertise.RequestedAddresses(advertise=address))
-            try:
-                answer = await self._cluster.manager.restore_anew(target, snapshot, own)
-            except ClusterError:
-                await asyncio.to_thread(self._cluster.identity_store.remove)
-                raise
-            event = self._cluster.next_assignments
-            await self._cluster.restore()
+            answer, event = await self._restore_anew(target, snapshot, own, address)
         await _first_assignments(event)
         return answer
+
+    async def recreate(self, body: bytes, own: HostState, address: str) -> bytes:
+        """Become the first node of a new cluster with a backup's state; return its summary."""
+        async with self._lock:
+            self._check_in_no_cluster()
+            answer, event = await self._restore_anew(RECREATE.path(), body, own, address)
+        await _first_assignments(event)
+        return answer
+
+    async def _restore_anew(
+        self, target: str, body: bytes, own: HostState, address: str
+    ) -> tuple[bytes, asyncio.Event]:
+        await self._choose_addresses(advertise.RequestedAddresses(advertise=address))
+        try:
+            answer = await self._cluster.manager.restore_anew(target, body, own)
+        except ClusterError:
+            await asyncio.to_thread(self._cluster.identity_store.remove)
+            raise
+        event = self._cluster.next_assignments
+        await self._cluster.restore()
+        return answer, event
 
     async def verify_backup(self, snapshot: bytes, own: HostState) -> bytes:
         """Verify a snapshot on a host that runs no manager; return the result as JSON."""

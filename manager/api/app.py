@@ -140,7 +140,8 @@ async def load_recovery(backend: Backend) -> tuple[object, ...]:
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:
     """Import the handlers of scheduled volume backups and of restores."""
-    await import_in_thread("manager.api.volume_backups")
+    await import_in_thread("manager.api.recreation", "manager.api.volume_backups")
+    from manager.api.recreation import RecreationHandlers
     from manager.api.volume_backups import VolumeBackupHandlers
 
-    return (VolumeBackupHandlers(backend),)
+    return VolumeBackupHandlers(backend), RecreationHandlers(backend)

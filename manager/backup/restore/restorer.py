@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterable, Callable, Container, Iterable
+from collections.abc import AsyncIterable, Container, Iterable
 from datetime import datetime
 from functools import partial
 
@@ -16,22 +16,29 @@ from manager.backup.restore import (
     conflicts,
     mesh_members,
     report,
+    separation,
     takeover,
     volumes,
 )
+from manager.backup.restore.new_authorities import with_new_authorities
+from manager.backup.restore.new_source import reading_from
 from manager.backup.restore.node_choice import NodeChoice
-from manager.backup.snapshot import Record, Snapshot, write_records
+from manager.backup.restore.separation import Step
+from manager.backup.schedule import check_destination
+from manager.backup.snapshot import Record, Snapshot, memory_of, write_records
 from manager.backup.verification import checked_snapshot
+from manager.backup.volumes.restore_plan import check_request
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
+from manager.mesh.admission import initial_records
 from manager.orchestration.orchestrator import waivers
-from manager.store.codec import encode
+from manager.store.codec import encode, encode_object
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
-from manager.store.keys import describe_key
+from manager.store.keys import CLUSTER, describe_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import View
@@ -46,17 +53,19 @@ from shoal.common.host.restore_request import unfinished_restore_path
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity, IdentityStore, identity_of
+from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.backup import HostState, RestoreReport
-from shoal.model.changes import Change, Delete, Group
+from shoal.model.backup import Contents, HostState, RestoreReport
+from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
-from shoal.model.objects import ManagerInfo
+from shoal.model.objects import ManagerInfo, Node
+from shoal.model.recreation import Origin
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.spec.node import NodeSpec
+from shoal.model.states import NodeRole
 
 _log = structlog.get_logger(__name__)
-
-Step = Callable[[View], Iterable[Change]]
 
 
 class Restored(Struct, frozen=True):
@@ -170,6 +179,58 @@ class Restorer(Struct, frozen=True):
             notes=tuple(report.notes(backup, view, me, states, survey.failures)),
         )
         return Restored(survey.identity, frozenset(survey.states), frozenset(survivors), result)
+
+    async def recreate(
+        self, chunks: AsyncIterable[bytes], own: HostState, origin: Origin
+    ) -> tuple[Identity, Contents]:
+        """Make this host the only node of a snapshot's cluster. No other host is contacted."""
+        if origin.source is not None:
+            check_destination(origin.source.destination, origin.source.credentials)
+        check_request(RestoreRequest(at=origin.at))
+        snapshot = await checked_snapshot(self.config, chunks)
+        if (membership := advertised_membership(self.config)) is None:
+            raise FailedPrecondition("this host has no mesh: use `shoal cluster create --from`")
+        me, now, sealer = (
+            NodeID(self.ids.new()),
+            self.clock.now(),
+            Sealer(snapshot.header.data_key),
+        )
+        incarnation = takeover.next_incarnation(snapshot.cluster, {me: own}, now)
+        cluster = replace(
+            with_new_authorities(snapshot.cluster, sealer, now),
+            incarnation=incarnation,
+            forced_at=now,
+            data_path_port=self.config.vxlan_port,
+        )
+        # The old CAs never reach the new store.
+        renewed = Record(CLUSTER, encode_object(cluster))
+        authorities = Authorities(await memory_of([renewed]), sealer)
+        info = await self._new_member(snapshot, authorities, me, incarnation)
+        await write_records(
+            self.kv, (renewed if r.key == CLUSTER else r for r in snapshot.records)
+        )
+        record = separation.record_of(self.ids.new(), snapshot.header.taken_at, origin.at, now)
+        node = Node(
+            id=me,
+            created_at=now,
+            updated_at=now,
+            spec=NodeSpec(role="manager", availability="active"),
+            role=NodeRole.MANAGER,
+            joined_from=self.config.address,
+            manager=info,
+        )
+        mesh, member = initial_records(membership, me, now)
+        await self._apply(
+            (
+                *separation.steps(snapshot.memory, record),
+                lambda view: reading_from(view, origin.source, sealer, now),
+                lambda _: (Create(node), Create(mesh), Create(member)),
+            )
+        )
+        identity = self._identity(authorities, me)
+        await asyncio.to_thread(self._finish, identity)
+        _log.warning("cluster created from a backup", node=me, incarnation=incarnation)
+        return identity, snapshot.contents()
 
     def _subject(self, authorities: Authorities, node: NodeID) -> Subject:
         cluster, addresses = authorities.cluster().id, (self.config.address,)

@@ -1,7 +1,7 @@
 """Serves `founding.sock` for a manager that was started to restore or verify a backup."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
 from aiohttp import web
@@ -12,6 +12,7 @@ from manager.backup.verification import verify
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import name_of
 from manager.store.memory import Memory
+from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -20,6 +21,7 @@ from shoal.model.api import shoal_routes
 from shoal.model.backup import HostState
 from shoal.model.errors import NotFound
 from shoal.model.objects import Node
+from shoal.model.recreation import Origin
 
 _FOLLOW_SECONDS = 15.0
 _RETURN_SECONDS = 60.0
@@ -60,12 +62,35 @@ async def restore_and_serve(
         )
         return call.json(replace(result.report, notes=(*result.report.notes, *late)))
 
+    async def recreate(call: Call) -> web.StreamResponse:
+        origin, chunks = await _split_origin(call.chunks(_CHUNK_BYTES))
+        identity, contents = await restorer.recreate(chunks, own, origin)
+        restored.set_result(identity)
+        await ready()
+        return call.json(contents)
+
     async def verify_only(call: Call) -> web.StreamResponse:
         return call.json(await verify(restorer.config, call.chunks(_CHUNK_BYTES), Memory()))
 
     router = Router()
     router.bind(shoal_routes.BACKUP_RESTORE, restore)
+    router.bind(shoal_routes.RECREATE, recreate)
     router.bind(shoal_routes.BACKUP_VERIFY, verify_only)
     async with EngineServer(router) as server:
         await server.serve_unix(Path(restorer.config.run) / "founding.sock", mode=0o600)
         await be_manager(await restored)
+
+
+async def _split_origin(chunks: AsyncIterator[bytes]) -> tuple[Origin, AsyncIterator[bytes]]:
+    """Decode the first line, and return the rest. The agent has limited the line's length."""
+    start = b""
+    while b"\n" not in start and (chunk := await anext(chunks, b"")):
+        start += chunk
+    line, _, begun = start.partition(b"\n")
+
+    async def rest() -> AsyncIterator[bytes]:
+        yield begun
+        async for chunk in chunks:
+            yield chunk
+
+    return decode(line, Origin), rest()

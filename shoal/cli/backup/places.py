@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from shoal.cli.backup.files import access_to
 from shoal.cli.backup.restore_time import parse_time
+from shoal.cli.confirmation import ask, has_terminal
 from shoal.common.backup import s3
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
@@ -31,11 +32,14 @@ class ClusterBackup(NamedTuple):
     location: str
 
 
-def add_choice_arguments(parser: argparse.ArgumentParser) -> None:
+def add_choice_arguments(
+    parser: argparse.ArgumentParser,
+    when: str = "if FILE is the directory or s3:// prefix of a schedule",
+) -> None:
     parser.add_argument(
         "--at",
         metavar="TIME",
-        help="if FILE is the directory or s3:// prefix of a schedule: the newest backup there"
+        help=f"{when}: the newest backup there"
         " up to a time, as for `shoal app restore` (default: the newest)",
     )
     parser.add_argument(
@@ -98,17 +102,30 @@ async def find_backup(
     async with open_storage(destination, credentials, SystemClock()) as storage:
         names = await storage.names(_PREFIX)
     place = destination.location
-    return choose_backup(place, list(backups_among(place, names)), at, cluster)
+    backups = list(backups_among(place, names))
+    if not cluster and len({backup.cluster for backup in backups}) > 1 and has_terminal():
+        cluster = await _ask_for_cluster(place, backups)
+    return choose_backup(place, backups, at, cluster)
 
 
-async def choose_file(arguments: argparse.Namespace) -> None:
+async def _ask_for_cluster(place: str, backups: Sequence[ClusterBackup]) -> str:
+    listing = f"{place} has backups of several clusters:{_listing(backups)}"
+    answer = await ask(listing.splitlines(), "Which one? Type the start of its ID: ")
+    if not answer:
+        raise FailedPrecondition("cancelled")
+    return answer
+
+
+async def choose_file(
+    arguments: argparse.Namespace, *, allows_time_for_file: bool = False
+) -> None:
     """If FILE is a schedule's place, replace it with a backup there, and say which."""
     now, place = SystemClock().now(), arguments.file
     at = None if arguments.at is None else parse_time(arguments.at, now)
     if arguments.cluster_id == "":
         raise InvalidArgument("--cluster-id is empty: leave it out to list the clusters")
     if not await _is_place(arguments):
-        if at is not None or arguments.cluster_id:
+        if (at is not None and not allows_time_for_file) or arguments.cluster_id:
             raise InvalidArgument(
                 "--at and --cluster-id choose among the backups in a directory or s3:// prefix,"
                 f" and {place} is none: name the schedule's place, or leave them out"

@@ -8,16 +8,20 @@ import argparse
 import os
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain
 
+from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_command
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
-from shoal.cli.cluster import forming, layout
+from shoal.cli.cluster import forming, from_backup, layout
 from shoal.cli.cluster.architectures import architecture_warnings
 from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
+from shoal.cli.cluster.from_backup import Backup
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
 from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.recovery import Recovery
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
 from shoal.cli.subcommands import Subcommands
@@ -47,8 +51,13 @@ def add_commands(commands: Subcommands) -> None:
             flag, dest=dest, action="append", default=[], metavar="HOST", help=text
         )
     add_host_arguments(parser)
-    parser.set_defaults(action=lambda arguments: run_command(partial(_create, arguments)))
-    parser.set_defaults(takes_connection=False)
+    from_backup.add_arguments(parser)
+    parser.set_defaults(action=_run, takes_connection=False)
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    from_backup.prepare(arguments)
+    return run_command(partial(_create, arguments))
 
 
 async def _create(arguments: argparse.Namespace) -> int:
@@ -57,24 +66,42 @@ async def _create(arguments: argparse.Namespace) -> int:
     count = layout.manager_count(len(options), arguments.managers, len(named))
     with edit_clusters():  # fail now if the cluster could not be saved
         pass
+    backup = None if arguments.file is None else await from_backup.read_backup(arguments)
     async with enroll("Creating the cluster", arguments, options) as (enrollment, recruits):
-        creation = _Creation(enrollment, recruits, arguments.name)
+        creation = _Creation(enrollment, recruits, arguments.name, backup)
         senders = await creation.check()
         if warning := layout.even_managers_warning(count):
             enrollment.progress.display.note(warning)
-        cluster = await creation.form(senders, count, sorted(named))
+        cluster, manager = await creation.form(senders, count, sorted(named))
+        if backup is not None:
+            recovery = Recovery(manager, enrollment.progress.display)
+            status = await recovery.run(backup.origin)
+            enrollment.end_progress()
+            _announce(cluster)
+            return await recovery.conclude(status, takes_over=arguments.take_over)
+    _announce(cluster)
+    print("Next: run `shoal deploy` in a project, or `shoal node add USER@HOST`.")
+    return 0
+
+
+def _announce(cluster: SavedCluster) -> None:
     managers = sum(node.is_manager for node in cluster.nodes)
     print(
         f"Cluster {cluster.name} is ready, with {counted(managers, 'manager')} and"
         f" {counted(len(cluster.nodes) - managers, 'worker')}."
     )
     announce_default(cluster)
-    print("Next: run `shoal deploy` in a project, or `shoal node add USER@HOST`.")
-    return 0
 
 
 class _Creation:
-    def __init__(self, enrollment: Enrollment, recruits: Sequence[Recruit], name: str) -> None:
+    def __init__(
+        self,
+        enrollment: Enrollment,
+        recruits: Sequence[Recruit],
+        name: str,
+        backup: Backup | None = None,
+    ) -> None:
+        self._backup = backup
         self._enrollment = enrollment
         self._progress = enrollment.progress
         self._recruits = {recruit.name: recruit for recruit in recruits}
@@ -115,8 +142,13 @@ class _Creation:
         self._enrollment.enforce(objections)
         return senders or layout.estimate_senders(exposures)
 
-    async def form(self, senders: layout.Senders, count: int, named: list[str]) -> SavedCluster:
-        """Install, create and join what is missing, and make the cluster the default."""
+    async def form(
+        self, senders: layout.Senders, count: int, named: list[str]
+    ) -> tuple[SavedCluster, Client]:
+        """Install, create and join what is missing, and make the cluster the default.
+
+        Return it, and the client of a manager.
+        """
         leading = [node.name for node in self._nodes if node.state.control_available]
         if self._nodes and not leading:
             raise FailedPrecondition(
@@ -132,6 +164,7 @@ class _Creation:
         eligible = {name: heard for name, heard in senders.items() if name not in workers}
         managers = layout.choose_managers(eligible, count, [*leading, *named])
         first = self._recruits[(leading or managers)[0]]
+        await self._check_for_backup(managers, first)
         order = sorted(self._new, key=lambda recruit: recruit is not first)
         await self._enrollment.install(order, first.client if leading else None)
         with self._progress.about(first.name):
@@ -159,7 +192,18 @@ class _Creation:
             self._progress.display.note(warning)
         with edit_clusters() as saved:
             saved.named(self._name).first_key = ""
-            return saved.named(self._name)
+            return saved.named(self._name), first.client
+
+    async def _check_for_backup(self, managers: Sequence[str], first: Recruit) -> None:
+        if (backup := self._backup) is None:
+            return
+        if first.is_node:
+            await backup.check_continues(first.client, first.name)
+            self._progress.display.note("The cluster's state is restored already, and is kept.")
+        readers = [self._recruits[name] for name in managers]
+        found = await self._progress.on_each(readers, backup.objections_to_manager)
+        found += await self._progress.on_each(self._new, backup.objections_to_node)
+        self._enrollment.enforce(chain.from_iterable(found))
 
     async def _found(self, first: Recruit) -> None:
         self._progress.step(first.name, "Creating", "the cluster")
@@ -169,7 +213,10 @@ class _Creation:
             saved.clusters = [c for c in saved.clusters if c is not saved.find(self._name)]
             saved.clusters.append(SavedCluster(name=self._name, first_key=candidate.public_key))
         routes = [route for other in candidates for route in other.routes]
-        await forming.create_cluster(first.client, candidate, other_routes=routes)
+        restore = self._backup.found if self._backup else None
+        await forming.create_cluster(
+            first.client, candidate, other_routes=routes, restore=restore
+        )
 
     async def _save_as_default(self, first: Recruit) -> str:
         async def obstacle() -> str:
@@ -177,7 +224,7 @@ class _Creation:
             if not state.cluster.id:
                 return f"its manager does not respond: {state.error}"
             with edit_clusters() as saved:
-                saved.named(self._name).id, saved.default = state.cluster.id, self._name
+                saved.named(self._name).id, saved.default = state.cluster.key, self._name
             return ""
 
         await wait_while(obstacle, _LEADER_SECONDS, "Run `shoal doctor` there.")

@@ -3,8 +3,8 @@
 import argparse
 import asyncio
 import os
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, asynccontextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, nullcontext, suppress
 from itertools import chain
 
 from msgspec import Struct
@@ -98,8 +98,14 @@ class Recruit(Struct, kw_only=True):
 class Enrollment:
     """Works on the hosts of one command, and shows their progress."""
 
-    def __init__(self, arguments: argparse.Namespace, progress: HostProgress) -> None:
+    def __init__(
+        self,
+        arguments: argparse.Namespace,
+        progress: HostProgress,
+        end_progress: Callable[[], None] = lambda: None,
+    ) -> None:
         self.progress = progress
+        self.end_progress = end_progress
         self._arguments = arguments
         self._one_manager = asyncio.Lock()
 
@@ -223,8 +229,9 @@ async def enroll(
     async with AsyncExitStack() as stack:
         hosts = await stack.enter_async_context(open_hosts(list(options)))
         clients = {host: await stack.enter_async_context(host.api()) for host in hosts}
-        with open_progress(title, arguments.progress) as progress:
-            enrollment = Enrollment(arguments, progress)
+        with ExitStack() as shown:
+            progress = shown.enter_context(open_progress(title, arguments.progress))
+            enrollment = Enrollment(arguments, progress, shown.close)
             recruits = await progress.on_each(
                 hosts, lambda host: enrollment.survey(host, clients[host], options[host.name])
             )

@@ -27,7 +27,11 @@ HANDSHAKE_SECONDS = 10
 _STEP_SECONDS = 120
 _UNDO_SECONDS = 30
 
+_RESTORE_SECONDS = 900
+
 _Undo = Callable[[], Awaitable[None]]
+Found = Callable[[Client, str], Awaitable[None]]
+"""Makes a host with this mesh address the first manager."""
 
 
 class _JoinTokens(SwarmJSON, frozen=True, kw_only=True):
@@ -51,10 +55,12 @@ async def create_cluster(
     candidate: MeshCandidate,
     *,
     other_routes: Iterable[str],
+    restore: Found | None = None,
 ) -> SwarmState:
     """Create a mesh and a cluster with this host as its only manager.
 
     `other_routes` are the subnets of the hosts that will join; the mesh must not overlap them.
+    With `restore`, the cluster does not begin empty.
     """
     async with _time_limit(f"{candidate.name} did not respond", _STEP_SECONDS):
         node = await swarm_state(client)
@@ -68,14 +74,19 @@ async def create_cluster(
         peers=(replace(candidate.as_peer(address), is_manager=True),),
     )
     undo: dict[str, _Undo] = {f"on {candidate.name}": partial(_reset_host, client, address)}
+    seconds = _RESTORE_SECONDS if restore else _STEP_SECONDS
     async with (
         _undo_on_failure(undo),
-        _time_limit(f"{candidate.name} did not create the cluster", _STEP_SECONDS),
+        _time_limit(f"{candidate.name} did not create the cluster", seconds),
     ):
         await _apply(client, MeshMembership(address=address, topology=topology), 0)
-        request = InitRequest(advertise_addr=address)
-        await client.send("POST", docker_routes.SWARM_INIT.path(), body=request)
+        await (restore or _init)(client, address)
         return await swarm_state(client)
+
+
+async def _init(client: Client, address: str) -> None:
+    request = InitRequest(advertise_addr=address)
+    await client.send("POST", docker_routes.SWARM_INIT.path(), body=request)
 
 
 async def join_cluster(

@@ -1,0 +1,198 @@
+"""Says what runs in a recreated cluster, and what the user has yet to do. Pure."""
+
+from collections.abc import Container, Iterator
+from ipaddress import ip_address
+from shlex import join
+
+from manager.apps.specs.readiness import NO_NODE, readiness_of, trouble_of
+from manager.backup.images.status import needed_images, stored_digests, without_copy
+from manager.backup.restore.old_nodes import is_old
+from manager.backup.restore.recreation_steps import awaited_volumes
+from manager.backup.volumes.coverage import written_host_paths
+from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.volume_holds import HELD
+from manager.view import View, is_stopped
+from shoal.model.access.records import AppUser, User
+from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.versions import app_of
+from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.constraints import matches, parse_all
+from shoal.model.defaults import job_schedule
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import ServiceID
+from shoal.model.image_backups import ImageRecoveryFailure
+from shoal.model.objects import Service
+from shoal.model.plugins import ClusterPlugin
+from shoal.model.recreation import RecreatedService, Recreation, RecreationStatus
+from shoal.model.replication.records import COPIES, ReplicatedVolume
+from shoal.model.run_options import address_ports
+from shoal.model.states import TaskState
+from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.volume_backups import AppRestore
+from shoal.model.volumes.locations import VolumeClaim
+
+_CRASHES = 3
+"""A service that has failed this often is not waited for."""
+_NAMED = 10
+
+
+def recreation_status(
+    view: View, cluster: str, record: Recreation, absent: Container[str]
+) -> RecreationStatus:
+    """`absent` has the digests of the needed images that no node has."""
+    images = [image for image in needed_images(view) if image.digest in absent]
+    stored, failure = stored_digests(view), view.keyed(ImageRecoveryFailure, SCHEDULED)
+    coming = {image.owner for image in images if image.digest in stored}
+    restoring = {restore.app for restore in view.all_keyed(AppRestore) if not restore.has_ended}
+    plain = _without_second_copy(view, record)
+    replicates = len(list(view.nodes())) >= COPIES and view.keyed(PendingTakeOver, PENDING)
+    gone = sorted({image.owner for image in without_copy(view, images)})
+    return RecreationStatus(
+        cluster_id=cluster,
+        backup_taken_at=record.backup_taken_at,
+        awaited_images=tuple(sorted(coming.difference(failure.apps if failure else ()))),
+        awaited_data=tuple(sorted({v.app for v in awaited_volumes(view)} | restoring)),
+        to_replicate=tuple(plain if replicates else ()),
+        services=tuple(_services(view, gone)),
+        obstacles=tuple(_obstacles(view, record, gone)),
+        remarks=(*_about_data(view, record, plain), *_about_hosts(view, record)),
+    )
+
+
+def _services(view: View, without_image: Container[str]) -> Iterator[RecreatedService]:
+    for service in sorted(view.services(), key=lambda each: each.spec.name):
+        spec, app = service.spec, app_of(service.spec.labels)
+        if is_temporary(spec.labels) or job_schedule(spec) or is_stopped(view, service):
+            continue
+        tasks = readiness_of(view, service)
+        blocked, reason = tasks.blocked, ""
+        is_stuck = tasks.lacks_nodes or bool(tasks.given_up) or len(tasks.crashed) >= _CRASHES
+        if tasks.is_ready:
+            is_stuck = False
+        elif unmet := _unmet_constraint(view, service):
+            is_stuck, reason = True, unmet
+        elif tasks.lacks_nodes:
+            reason = NO_NODE
+        elif blocked is not None and blocked.status.state <= TaskState.PENDING:
+            reason = blocked.status.err
+            is_stuck |= not reason.startswith((HELD, "waits for task"))
+        elif witnesses := tasks.crashed or tasks.retried or tasks.coming:
+            reason = trouble_of(witnesses[-1])
+            is_stuck |= (app or spec.name) in without_image
+        yield RecreatedService(
+            name=spec.name, app=app, is_ready=tasks.is_ready, is_stuck=is_stuck, reason=reason
+        )
+
+
+def _unmet_constraint(view: View, service: Service) -> str:
+    placement = service.spec.task_template.placement
+    for text in placement.constraints if placement is not None else ():
+        (constraint,) = parse_all((text,))
+        if any(matches(constraint, node) for node in view.nodes()):
+            continue
+        label = constraint.key.removeprefix("node.labels.")
+        if constraint.equal and label != constraint.key:
+            add = ("--label-add", f"{label}={constraint.value}", "NODE")
+            remedy = f"`{join(('docker', 'node', 'update', *add))}`"
+        else:
+            update = ("docker", "service", "update", "--detach", "--constraint-rm", text)
+            remedy = f"`{join((*update, service.spec.name))}`, and change it in its project"
+        return f"no node meets its constraint {constraint.text}: run {remedy}"
+    return ""
+
+
+def _obstacles(view: View, record: Recreation, without_image: list[str]) -> Iterator[str]:
+    if without_image:
+        yield (
+            f"No backup has the images of {', '.join(without_image)}: run `shoal deploy` in"
+            " the project of each."
+        )
+    if (failure := view.keyed(ImageRecoveryFailure, SCHEDULED)) is not None:
+        yield f"The images of {', '.join(failure.apps)} could not be fetched: {failure.error}"
+    lost = {volume.name for volume in awaited_volumes(view)} | {
+        claim.volume
+        for claim in view.all_keyed(VolumeClaim)
+        if is_old(claim.node_id) and (service := view.service_named(claim.service))
+        if not app_of(service.spec.labels)
+    }
+    if lost:
+        yield f"These volumes lack their data: {', '.join(sorted(lost))}."
+    for service in filter(None, (view.service(ServiceID(i)) for i in record.without_data)):
+        if is_stopped(view, service):
+            yield (
+                f"Service {service.spec.name} is stopped, because each old node had its own"
+                " volume for it, which cannot move. To start it with empty ones: `shoal app"
+                f" start --app {app_of(service.spec.labels)}`. restic can read the backups."
+            )
+
+
+def _without_second_copy(view: View, record: Recreation) -> list[str]:
+    claims = view.all_keyed(VolumeClaim)
+    restored = {claim.volume for claim in claims if not is_old(claim.node_id)}
+    return [
+        name
+        for name in record.replicated
+        if name in restored and view.keyed(ReplicatedVolume, name) is None
+    ]
+
+
+def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[str]:
+    if plain:
+        yield (
+            "These volumes had two copies, and have one now. With two nodes that can hold"
+            f" them, run `shoal volume replicate {join(plain)}`."
+        )
+    if record.excluded:
+        names = first_names(record.excluded, _NAMED)
+        yield f"These volumes began empty, because backups exclude them: {names}."
+    if paths := sorted({f"{path} ({name})" for path, name in written_host_paths(view)}):
+        yield f"No backup has these host paths; copy their files yourself: {', '.join(paths)}."
+    if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
+        yield "There is no backup schedule: set one with `shoal backup schedule`."
+    elif view.keyed(PendingTakeOver, PENDING) is not None:
+        yield f"After the take-over, backups go to {schedule.spec.destination.location}."
+
+
+def _about_hosts(view: View, record: Recreation) -> Iterator[str]:
+    for name, labels in sorted(record.labels.items()):
+        flags = [word for pair in labels.items() for word in ("--label-add", "=".join(pair))]
+        command = join(("docker", "node", "update", *flags, "NODE"))
+        yield f"No node is named {name}, so none has its labels. To set them: `{command}`."
+    for service in view.services():
+        yield from _about_ports(view, service)
+    if plugins := [plugin.name for plugin in view.all_keyed(ClusterPlugin)]:
+        yield f"Install these plugins on a manager again: {', '.join(plugins)}."
+    if view.all_keyed(User) or view.all_keyed(AppUser):
+        yield (
+            "Users and tokens are as in the backup, also those revoked since. Their Docker"
+            " contexts and SHOAL_TOKEN values have the old managers' addresses: update the"
+            " contexts, and give CI new tokens with `shoal token create`."
+        )
+    cluster = view.cluster()
+    if cluster is not None and cluster.spec.encryption_config.auto_lock_managers:
+        yield (
+            "Autolock is on, with the unlock key from the time of the backup. Keep it: `docker"
+            " swarm unlock-key` prints it."
+        )
+
+
+def _about_ports(view: View, service: Service) -> Iterator[str]:
+    spec = service.spec
+    for port in address_ports(spec.labels):
+        address = ip_address(port.address)
+        if not (address.is_loopback or address.is_unspecified):
+            yield (
+                f"Service {spec.name} publishes a port on {address}. Unless a new host has that"
+                " IP address, change it in the project and deploy."
+            )
+    ports = spec.endpoint_spec.ports if spec.endpoint_spec is not None else ()
+    own = [
+        str(p.published_port) for p in ports if p.publish_mode == "host" and p.published_port
+    ]
+    tasks = (task for task in view.tasks_of_service(service.id) if task.wanted and task.slot)
+    nodes = {name_of(n) for t in tasks if t.node_id and (n := view.node(t.node_id))}
+    if own and nodes:
+        yield (
+            f"Service {spec.name} has its host ports ({', '.join(own)}) on"
+            f" {', '.join(sorted(nodes))} now."
+        )

@@ -1,0 +1,137 @@
+"""Decides the steps of a recreated cluster after its hosts have joined. Pure.
+
+Each can be repeated: it touches only what still waits since the cluster's creation.
+"""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.backup.restore.old_nodes import former_name, is_old
+from manager.backup.volumes.catalog import Saved
+from manager.backup.volumes.coverage import AppVolume, all_volumes
+from manager.backup.volumes.restore_plan import Restoration, plan_restore
+from manager.orchestration.scheduler.volume_claims import report_of
+from manager.view import View
+from shoal.model.api.volume_backups import RestoreRequest, app_command
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.versions import app_of
+from shoal.model.changes import Change, Delete, Update
+from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.formats.wording import utc_text
+from shoal.model.ids import NodeID
+from shoal.model.recreation import Recreation
+from shoal.model.volume_backups import VolumeBackupRecord
+
+
+def giving_labels(view: View, record: Recreation, now: datetime) -> Iterator[Change]:
+    """Give each node the labels of the old one with its name, once."""
+    heirs = [node for node in view.nodes() if node.hostname in record.labels]
+    for node in heirs:
+        labels = {**record.labels[node.hostname], **node.spec.labels}
+        yield Update(replace(node, spec=replace(node.spec, labels=labels), updated_at=now))
+    given = {node.hostname for node in heirs}
+    left = {name: labels for name, labels in record.labels.items() if name not in given}
+    yield Update(replace(record, labels=left, updated_at=now))
+
+
+def starting(
+    view: View, record: Recreation, except_apps: Sequence[str], now: datetime
+) -> Iterator[Change]:
+    """Start the held services. One that a user has changed since is left as it is."""
+    held = {}
+    for service in view.services():
+        if (version := record.held.get(service.id)) is None:
+            continue
+        stop = view.keyed(ServiceStop, service.id)
+        if app_of(service.spec.labels) in except_apps:
+            held[service.id] = version
+        elif stop and (stop.spec_version, stop.updated_at) == (version, record.created_at):
+            yield Delete(stop)
+            yield Update(replace(service, update_status=None, updated_at=now))
+    if held != record.held:
+        yield Update(replace(record, held=held, updated_at=now))
+
+
+def awaited_volumes(view: View) -> list[AppVolume]:
+    """Return the volumes on old nodes. One that apps share is listed for a single one."""
+
+    def has_backup(volume: AppVolume) -> bool:
+        record = view.keyed(VolumeBackupRecord, volume.key)
+        return record is not None and record.last is not None
+
+    lost = [v for v in all_volumes(view) if is_old(v.node_id) and not v.is_excluded]
+    by_place = {(v.volume, v.node_id): v for v in sorted(lost, key=has_backup)}
+    return sorted(by_place.values(), key=lambda volume: volume.key)
+
+
+def plan_lost_data(
+    view: View, app: str, at: datetime | None, saved: Sequence[Saved]
+) -> Restoration:
+    """Plan the restore of as many of an app's awaited volumes as the new nodes can take."""
+    cluster = view.cluster()
+    own = [s for s in saved if cluster and s.cluster == cluster.id and not s.is_replaced_data]
+    awaited = [volume for volume in awaited_volumes(view) if volume.app == app]
+    homes = {volume.hostname for volume in awaited}
+    node = _successor(view, homes.pop()) if len(homes) == 1 else ""
+    chosen: list[Saved] = []
+    planned, left_out = Restoration((), ()), []
+    for volume in awaited:
+        try:
+            more = [*chosen, _snapshot_of(view, volume, at, own)]
+            planned, chosen = _plan(view, app, more, node), more
+        except (FailedPrecondition, NotFound) as error:
+            left_out.append(str(error))
+    return Restoration(planned.volumes, tuple(left_out))
+
+
+def _snapshot_of(
+    view: View, volume: AppVolume, at: datetime | None, saved: Sequence[Saved]
+) -> Saved:
+    """Return the newest one. Refuse if that could replace data that a reused host has."""
+    name, claimed = volume.name, _claimed_nodes(view, volume.volume)
+    for node in view.nodes():
+        if node.id not in claimed and volume.volume in report_of(view, node.id).local:
+            restore = app_command("restore", volume.app, ("--lost",))
+            raise FailedPrecondition(
+                f"volume {name} is not restored, because {node.hostname} already has one with"
+                f" that name, which may be newer. To use it: `shoal volume use {volume.volume}"
+                f" --node {node.hostname}`. To use the backup: `{restore}`"
+            )
+    found = [s for s in saved if (s.repository, s.copy) == (name, volume.copy)]
+    if not found:
+        raise NotFound(f"the place has no backup of this cluster's volume {name}")
+    if not (earlier := [s for s in found if at is None or s.taken_at <= at]):
+        first = utc_text(min(s.taken_at for s in found))
+        raise NotFound(
+            f"volume {name} has no backup that old; its first is of {first}: give a later --at"
+        )
+    return max(earlier, key=lambda each: each.taken_at)
+
+
+def _claimed_nodes(view: View, volume: str) -> set[NodeID]:
+    return {other.node_id for other in all_volumes(view) if other.volume == volume}
+
+
+def _plan(view: View, app: str, saved: Sequence[Saved], node: str) -> Restoration:
+    try:
+        planned = plan_restore(view, app, RestoreRequest(lost=True, node=node), saved)
+    except FailedPrecondition:
+        if not node:
+            raise
+        return _plan(view, app, saved, "")
+    return Restoration(
+        tuple(v for v in planned.volumes if v.lost_node and is_old(v.lost_node)), ()
+    )
+
+
+def _successor(view: View, old: str) -> str:
+    """Return the node for an old node's volumes, so that they stay as spread as they were."""
+    nodes = sorted((n for n in view.nodes() if n.is_connected), key=lambda n: n.hostname)
+    if same := [node.id for node in nodes if node.hostname == former_name(old)]:
+        return same[0]
+    records = view.all_keyed(VolumeBackupRecord)
+    homes = {record.origin.hostname for record in records if record.origin is not None}
+    olds = sorted({*homes, former_name(old)} - {node.hostname for node in nodes})
+    return nodes[olds.index(former_name(old)) % len(nodes)].id if nodes else ""

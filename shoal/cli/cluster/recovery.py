@@ -1,0 +1,214 @@
+"""The end of `shoal cluster create --from`: images, volumes and apps, and what is left to do.
+
+The managers keep the progress, so a repeated command continues, and replaces no data.
+"""
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+
+from shoal.cli.apps.display import Display
+from shoal.cli.backup.replicated_volumes import carry_out
+from shoal.cli.backup.volume_status import patiently
+from shoal.cli.client.api import Client
+from shoal.cli.cluster.from_backup import read_status
+from shoal.cli.cluster.take_over import describe_paused, take_over
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.api import shoal_routes
+from shoal.model.api.apps import Progress
+from shoal.model.api.replicated_volumes import ReplicateRequest
+from shoal.model.api.volume_backups import RestoreState, RestoreStatus
+from shoal.model.errors import ClusterError, FailedPrecondition, Internal
+from shoal.model.formats.wording import first_names, utc_text
+from shoal.model.ingress.api import IngressStatus
+from shoal.model.recreation import (
+    LostDataRequest,
+    LostDataRestore,
+    Origin,
+    RecreationStatus,
+    StartRequest,
+)
+from shoal.model.take_over import TAKE_OVER_COMMAND
+
+_POLL_SECONDS = 0.25
+_APPS_AT_ONCE = 4
+_STEADY_SECONDS = 1.0
+"""How long all services must be ready: one may exit right after its start."""
+_STUCK_SECONDS = 10.0
+"""How long a service must seem stuck: a second attempt or a late node may help it."""
+_START_SECONDS = 600.0
+"""How long to wait while no further service becomes ready."""
+_ADDRESS_SECONDS = 10.0
+
+
+class Recovery:
+    """Brings the apps of a recreated cluster back, through one of its managers."""
+
+    def __init__(self, client: Client, display: Display) -> None:
+        self._client = client
+        self._display = display
+        self._errors: list[str] = []
+        self._remarks: list[str] = []
+
+    async def run(self, origin: Origin) -> RecreationStatus:
+        """Return the status once nothing more happens by itself."""
+        await self._post(shoal_routes.RECREATION_CONTINUE.path(), origin)
+        status = await self._wait_for_images()
+        waiting, turns = set(status.awaited_data), asyncio.Semaphore(_APPS_AT_ONCE)
+
+        async def start() -> None:
+            request = StartRequest(except_apps=tuple(waiting))
+            await self._post(shoal_routes.RECREATION_START.path(), request)
+
+        async def restore(app: str) -> None:
+            async with turns:
+                await self._restore(app)
+            waiting.remove(app)
+            await start()
+
+        await start()
+        async with asyncio.TaskGroup() as group:
+            for app in status.awaited_data:
+                group.create_task(restore(app), name=app)
+        for volume in (await self._status()).to_replicate:
+            await self._replicate(volume)
+        return await self._wait_for_services()
+
+    async def _post(self, path: str, body: object) -> None:
+        await patiently(lambda: self._client.send("POST", path, body=body))
+
+    async def _status(self) -> RecreationStatus:
+        if (status := await patiently(lambda: read_status(self._client))) is None:
+            raise Internal(f"{self._client.url} does not know the backup that it was made from")
+        return status
+
+    def _show(self, app: str, state: str, detail: str = "", **outcome: bool) -> None:
+        row = Progress(kind="app", name=app, state=state, detail=detail, **outcome)
+        self._display.update(row)
+
+    async def _wait_for_images(self) -> RecreationStatus:
+        """The leader fetches them by itself, and reports a failure."""
+        while (status := await self._status()).awaited_images:
+            for app in status.awaited_images:
+                self._show(app, "Fetching", "its images")
+            await asyncio.sleep(_POLL_SECONDS)
+        return status
+
+    async def _restore(self, app: str) -> None:
+        """Restore an app's volumes. A failure is kept for the report, and stops no other."""
+        path, request = shoal_routes.RECREATION_RESTORE.path(), LostDataRequest(app=app)
+        self._show(app, "Finding", "the backups of its volumes")
+        try:
+            begun = await patiently(
+                lambda: self._client.call("POST", path, LostDataRestore, body=request)
+            )
+            self._errors += (f"{app}: {text}" for text in begun.left_out)
+            if begun.restore is not None:
+                await self._follow(begun.restore)
+                for text in begun.restored:
+                    self._display.note(f"Restored volume {text}")
+        except ClusterError as error:
+            self._errors.append(f"{app}: the restore of its volumes failed: {error}")
+
+    async def _follow(self, status: RestoreStatus) -> None:
+        path = shoal_routes.APP_RESTORE_STATUS.path(app=status.app)
+        while status.state is RestoreState.RUNNING:
+            self._show(status.app, "Restoring", status.steps[-1] if status.steps else "")
+            await asyncio.sleep(_POLL_SECONDS)
+            status = await patiently(lambda: self._client.get(path, RestoreStatus))
+        self._remarks += (step for step in status.steps if step.startswith("Warning: "))
+        if status.state is RestoreState.FAILED:
+            raise FailedPrecondition(status.error)
+
+    async def _replicate(self, volume: str) -> None:
+        """Give a volume its second copy again. With one, its app runs too."""
+        request = ReplicateRequest(volumes=(volume,))
+        try:
+            self._display.note(f"Replicating volume {volume}")
+            await carry_out(self._client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
+        except ClusterError as error:
+            self._remarks.append(f"Volume {volume} could not be replicated: {error}")
+
+    async def _wait_for_services(self) -> RecreationStatus:
+        seen, since = None, monotonic()
+        while True:
+            status = await self._status()
+            late = [service for service in status.services if not service.is_ready]
+            if (names := [service.name for service in late]) != seen:
+                seen, since = names, monotonic()
+            patience = _STUCK_SECONDS if all(s.is_stuck for s in late) else _START_SECONDS
+            is_over = monotonic() - since >= (patience if late else _STEADY_SECONDS)
+            for app in sorted({service.app or service.name for service in status.services}):
+                own = ", ".join(s.name for s in late if app == (s.app or s.name))
+                if not own:
+                    self._show(app, "Running", done=True)
+                else:
+                    self._show(app, "Error" if is_over else "Starting", own, failed=is_over)
+            if is_over:
+                return status
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def conclude(self, status: RecreationStatus, *, takes_over: bool) -> int:
+        """Print what runs and what is left to do, offer the take-over; return the exit code."""
+        late = [service for service in status.services if not service.is_ready]
+        obstacles = [
+            *self._errors,
+            *status.obstacles,
+            *(f"Service {s.name} does not run: {s.reason or 'it has no task'}" for s in late),
+        ]
+        apps = {service.app or service.name for service in status.services}
+        running = sorted(apps - {s.app or s.name for s in late} - {*status.awaited_data})
+        print(f"Its state is that of the backup of {utc_text(status.backup_taken_at)}.")
+        print(printable(f"Running: {', '.join(running) or 'nothing'}"))
+        _print_list("Not working yet", obstacles)
+        remarks = [*_about_dns(await self._ingress()), *self._remarks, *status.remarks]
+        _print_list("Left to do", remarks)
+        await self._offer_take_over(is_complete=not obstacles, takes_over=takes_over)
+        if obstacles:
+            raise FailedPrecondition(
+                "the cluster exists, but not all apps run with their data. Fix what is listed"
+                " under `Not working yet`, and run this command again: it restores only what"
+                " is missing"
+            )
+        return 0
+
+    async def _ingress(self) -> IngressStatus:
+        path, deadline = shoal_routes.INGRESS_STATUS.path(), monotonic() + _ADDRESS_SECONDS
+        while True:
+            ingress = await patiently(lambda: self._client.get(path, IngressStatus))
+            if not any(host.is_checking for host in ingress.hosts) or monotonic() > deadline:
+                return ingress
+            await asyncio.sleep(_POLL_SECONDS)
+
+    async def _offer_take_over(self, *, is_complete: bool, takes_over: bool) -> None:
+        if not (paused := await patiently(lambda: describe_paused(self._client))):
+            return
+        print("", *paused, sep="\n", flush=True)
+        if is_complete and not takes_over and has_terminal():
+            with suppress(FailedPrecondition):
+                await confirm(
+                    (), "Is the old cluster gone for good, so that this one takes over?"
+                )
+                takes_over = True
+        if is_complete and takes_over:
+            await patiently(lambda: take_over(self._client))
+            print("This cluster has taken over: nothing is paused any more.")
+        else:
+            why = "It has not taken over, because not all apps run. " if takes_over else ""
+            print(f"{why}Once the old cluster is gone for good, run `{TAKE_OVER_COMMAND}`.")
+
+
+def _about_dns(ingress: IngressStatus) -> Iterator[str]:
+    urls = (route.url.partition("://")[2] for route in ingress.routes)
+    if not (domains := sorted({url.partition("/")[0] for url in urls} - {""})):
+        return
+    addresses = [address for host in ingress.hosts for address in host.public_addresses]
+    target = ", ".join(addresses) or "the addresses that `shoal ingress status` shows"
+    yield f"Point the DNS records of {first_names(domains, 20)} to {target}."
+
+
+def _print_list(title: str, lines: Sequence[str]) -> None:
+    if lines:
+        print(f"\n{title}:", *(f"- {printable(line)}" for line in lines), sep="\n", flush=True)
