@@ -44,6 +44,8 @@ OTHERS = {
         "apps/rollout/service_rollout.py:_follow_conversion",
         "apps/specs/shared_objects.py:network_changes",
         "backup/apps/intent.py:fitted",
+        "backup/restore/new_source.py:reading_from",
+        "backup/restore/recreation_steps.py:giving_labels",
         "backup/restore/takeover.py:end_past_drains",
         "backup/returning_managers.py:_promote_if_worker",
         "backup/schedule.py:retime",

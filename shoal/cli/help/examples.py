@@ -59,6 +59,7 @@ shoal app test-restore
 shoal app restore --at "yesterday 18:00"
 shoal restore cluster.backup
 shoal cluster create root@a root@b root@c
+shoal cluster create --from s3://backups/shoal root@a root@b root@c
 shoal cluster connect root@a
 shoal cluster status
 shoal cluster upgrade
