@@ -106,7 +106,7 @@ class RecreationHandlers:
     async def restore(self, call: Call) -> web.StreamResponse:
         request = await call.body(LostDataRequest)
         await self._backend.read(call)
-        at, app = self._record().at, request.app
+        record, app = self._record(), request.app
         check_app_name(app)
         if (running := self._memory.keyed(AppRestore, app)) and not running.has_ended:
             return call.json(LostDataRestore(restore=restore_status(running)))
@@ -115,7 +115,7 @@ class RecreationHandlers:
         saved = await self._storages.saved(app, None)
 
         def decide() -> tuple[Group, LostDataRestore]:
-            planned = recreation_steps.plan_lost_data(self._memory, app, at, saved)
+            planned = recreation_steps.plan_lost_data(self._memory, record, app, saved)
             if not planned.volumes:
                 return Group((), ""), LostDataRestore(left_out=planned.omissions)
             lost = RestoreRequest(lost=True)

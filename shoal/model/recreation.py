@@ -27,6 +27,7 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         mark: tells this cluster from others with its ID.
         at: volumes are restored from their newest backups up to this time.
+        homes: the hostnames of the old nodes that had volumes, sorted.
         labels: those of the old nodes by hostname, until a new node with that name has them.
         held: the spec versions of the services that are stopped until their app has its data.
         without_data: the services that are stopped, because their volumes belong to old nodes.
@@ -38,6 +39,7 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
     mark: str
     backup_taken_at: datetime
     at: datetime | None = None
+    homes: tuple[str, ...] = ()
     labels: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     held: Mapping[str, int] = field(default_factory=dict)
     without_data: tuple[str, ...] = ()

@@ -8,10 +8,11 @@ from manager.apps.specs.readiness import NO_NODE, readiness_of, trouble_of
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.restore.old_nodes import is_old
 from manager.backup.restore.recreation_steps import awaited_volumes
+from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import written_host_paths
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_holds import HELD
-from manager.view import View, is_stopped
+from manager.view import View, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
@@ -149,13 +150,19 @@ def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[st
         yield f"No backup has these host paths; copy their files yourself: {', '.join(paths)}."
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
         yield "There is no backup schedule: set one with `shoal backup schedule`."
-    elif view.keyed(PendingTakeOver, PENDING) is not None:
-        yield f"After the take-over, backups go to {schedule.spec.destination.location}."
+    elif paused_place(view) is not None:
+        place = schedule.spec.destination.location
+        is_split = place.startswith("/") and len(managers_in(view)) > 1
+        advice = " It must be one directory that all managers share, not a copy on each."
+        yield f"After the take-over, backups go to {place}.{advice * is_split}"
 
 
 def _about_hosts(view: View, record: Recreation) -> Iterator[str]:
+    present = {pair for node in view.nodes() for pair in node.spec.labels.items()}
     for name, labels in sorted(record.labels.items()):
-        flags = [word for pair in labels.items() for word in ("--label-add", "=".join(pair))]
+        if not (unset := [pair for pair in labels.items() if pair not in present]):
+            continue
+        flags = [word for pair in unset for word in ("--label-add", "=".join(pair))]
         command = join(("docker", "node", "update", *flags, "NODE"))
         yield f"No node is named {name}, so none has its labels. To set them: `{command}`."
     for service in view.services():

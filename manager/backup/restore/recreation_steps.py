@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from manager.backup.restore.old_nodes import former_name, is_old
 from manager.backup.volumes.catalog import Saved
-from manager.backup.volumes.coverage import AppVolume, all_volumes
+from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.restore_plan import Restoration, plan_restore
+from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
@@ -67,19 +68,20 @@ def awaited_volumes(view: View) -> list[AppVolume]:
 
 
 def plan_lost_data(
-    view: View, app: str, at: datetime | None, saved: Sequence[Saved]
+    view: View, record: Recreation, app: str, saved: Sequence[Saved]
 ) -> Restoration:
     """Plan the restore of as many of an app's awaited volumes as the new nodes can take."""
     cluster = view.cluster()
     own = [s for s in saved if cluster and s.cluster == cluster.id and not s.is_replaced_data]
     awaited = [volume for volume in awaited_volumes(view) if volume.app == app]
-    homes = {volume.hostname for volume in awaited}
-    node = _successor(view, homes.pop()) if len(homes) == 1 else ""
+    homes = {volume.node_id for volume in volumes_of_app(view, app)}
+    is_together = len(homes) == 1 and bool(awaited)
+    node = _successor(view, record, former_name(awaited[0].hostname)) if is_together else ""
     chosen: list[Saved] = []
     planned, left_out = Restoration((), ()), []
     for volume in awaited:
         try:
-            more = [*chosen, _snapshot_of(view, volume, at, own)]
+            more = [*chosen, _snapshot_of(view, volume, record.at, own)]
             planned, chosen = _plan(view, app, more, node), more
         except (FailedPrecondition, NotFound) as error:
             left_out.append(str(error))
@@ -126,12 +128,11 @@ def _plan(view: View, app: str, saved: Sequence[Saved], node: str) -> Restoratio
     )
 
 
-def _successor(view: View, old: str) -> str:
+def _successor(view: View, record: Recreation, old: str) -> str:
     """Return the node for an old node's volumes, so that they stay as spread as they were."""
-    nodes = sorted((n for n in view.nodes() if n.is_connected), key=lambda n: n.hostname)
-    if same := [node.id for node in nodes if node.hostname == former_name(old)]:
-        return same[0]
-    records = view.all_keyed(VolumeBackupRecord)
-    homes = {record.origin.hostname for record in records if record.origin is not None}
-    olds = sorted({*homes, former_name(old)} - {node.hostname for node in nodes})
-    return nodes[olds.index(former_name(old)) % len(nodes)].id if nodes else ""
+    nodes = {name_of(node): node.id for node in view.nodes() if node.is_connected}
+    if old in nodes or not nodes:
+        return nodes.get(old, "")
+    free_first = sorted(nodes, key=lambda name: (name in record.homes, name))
+    gone = sorted({*record.homes, old} - nodes.keys())
+    return nodes[free_first[gone.index(old) % len(nodes)]]

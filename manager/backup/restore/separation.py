@@ -186,6 +186,7 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
     }
     return replace(
         record,
+        homes=tuple(sorted({volume.hostname for volume in all_volumes(backup)})),
         labels={name_of(n): n.spec.labels for n in backup.nodes() if n.spec.labels},
         held={
             service.id: service.spec_version

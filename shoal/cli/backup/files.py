@@ -2,16 +2,12 @@
 
 import argparse
 import asyncio
-import gzip
-import io
 import os
 import posixpath
 import sys
 import zlib
 from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
-
-import msgspec
 
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
@@ -138,29 +134,6 @@ async def read_cluster_backup(arguments: argparse.Namespace) -> bytes:
                 f"{arguments.file} is a volume backup: see `shoal volume restore`"
             )
         return b"".join([chunk async for chunk in content])
-
-
-class _Record(msgspec.Struct):
-    """A line of a snapshot; the first has neither field."""
-
-    key: str = ""
-    value: bytes = b""
-
-
-class _Cluster(msgspec.Struct):
-    id: str
-
-
-def cluster_in(snapshot: bytes, file: str) -> str:
-    """Return the ID of a snapshot's cluster."""
-    try:
-        with gzip.open(io.BytesIO(snapshot)) as lines:
-            for line in lines:
-                if (record := msgspec.json.decode(line, type=_Record)).key == "shoal/cluster":
-                    return msgspec.json.decode(record.value, type=_Cluster).id
-    except (OSError, EOFError, zlib.error, msgspec.MsgspecError, UnicodeError) as error:
-        raise InvalidArgument(f"{file} is not a backup of a cluster: {error}") from error
-    raise InvalidArgument(f"{file} is not a backup of a cluster")
 
 
 def _split(file: str) -> tuple[str, str]:

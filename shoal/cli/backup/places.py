@@ -4,24 +4,21 @@ import argparse
 import asyncio
 import os
 import posixpath
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import aclosing, suppress
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import NamedTuple
 
 from shoal.cli.backup.files import access_to
 from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.confirmation import ask, has_terminal
 from shoal.common.backup import s3
+from shoal.common.backup.file_names import PREFIX, parse_name
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.model.backup import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, counted, utc_text
-
-_PREFIX = "shoal-"
-_NAME = re.compile(_PREFIX + r"(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)\.backup", re.ASCII)
 
 
 class ClusterBackup(NamedTuple):
@@ -51,10 +48,9 @@ def add_choice_arguments(
 
 
 def backups_among(place: str, names: Iterable[str]) -> Iterator[ClusterBackup]:
-    for found in filter(None, map(_NAME.fullmatch, names)):
-        with suppress(ValueError):  # no date, so no schedule has written it
-            taken_at = datetime.strptime(found["time"], "%Y%m%dT%H%M%S%z").astimezone(UTC)
-            yield ClusterBackup(taken_at, found["cluster"], posixpath.join(place, found[0]))
+    for name in names:
+        if (parsed := parse_name(name)) is not None:
+            yield ClusterBackup(parsed[1], parsed[0], posixpath.join(place, name))
 
 
 def choose_backup(
@@ -100,7 +96,7 @@ async def find_backup(
 ) -> ClusterBackup:
     """List a schedule's place, and choose as `choose_backup` does. It reads no file."""
     async with open_storage(destination, credentials, SystemClock()) as storage:
-        names = await storage.names(_PREFIX)
+        names = await storage.names(PREFIX)
     place = destination.location
     backups = list(backups_among(place, names))
     if not cluster and len({backup.cluster for backup in backups}) > 1 and has_terminal():
@@ -154,5 +150,5 @@ async def _is_place(arguments: argparse.Namespace) -> bool:
                 await anext(content, b"")
         except FailedPrecondition:
             with suppress(FailedPrecondition):  # reading the file reports its own error
-                return bool(await storage.names(f"{name}/{_PREFIX}"))
+                return bool(await storage.names(f"{name}/{PREFIX}"))
     return False

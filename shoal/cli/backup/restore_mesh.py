@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.remote_host import open_hosts
-from shoal.cli.cluster.forming import prepare_host
 from shoal.common.clock import monotonic
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
@@ -73,7 +72,8 @@ async def inside_mesh(
     before = await _membership_in(client, backup)
     if not (nodes or before or force):
         _check_no_worker_is_left_out(backup)
-    candidate = await prepare_host(client, options)
+    prepare = shoal_routes.MESH_HOST_PREPARE.path()
+    candidate = await client.call("POST", prepare, MeshCandidate, body=options)
     try:
         check_routes(backup.subnet, candidate)
         address = before.address if before else _free_address(backup, nodes, candidate)

@@ -213,6 +213,7 @@ class _Creation:
             saved.clusters = [c for c in saved.clusters if c is not saved.find(self._name)]
             saved.clusters.append(SavedCluster(name=self._name, first_key=candidate.public_key))
         routes = [route for other in candidates for route in other.routes]
+        routes += self._backup.facts.subnets if self._backup else ()
         restore = self._backup.found if self._backup else None
         await forming.create_cluster(
             first.client, candidate, other_routes=routes, restore=restore

@@ -1,25 +1,28 @@
 """`shoal cluster create --from`: reads the backup, and makes the first manager from it."""
 
 import argparse
+import asyncio
 import os
 import posixpath
-import shlex
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shoal.cli.backup import files, places
 from shoal.cli.backup.restore_time import parse_time
+from shoal.cli.backup.snapshot_facts import SnapshotFacts, facts_of
 from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.cluster.checks import Objection
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.common.backup import s3
+from shoal.common.backup.file_names import parse_name
 from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.model.api.shoal_routes import RECREATE, RECREATION_STATUS
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
 from shoal.model.recreation import Origin, RecreationStatus
 
 _REPOSITORIES = ("volumes/", "apps/")
@@ -56,10 +59,20 @@ def prepare(arguments: argparse.Namespace) -> None:
         for name in _FLAGS:
             if vars(arguments)[name]:
                 raise InvalidArgument(f"--{name.replace('_', '-')} needs --from PLACE")
-    elif arguments.file.strip() in ("", "-"):
+        return
+    if arguments.file.strip() in ("", "-"):
         raise InvalidArgument("--from needs a directory, an s3:// prefix or a backup's file")
-    else:
-        arguments.passphrase = files.ask_passphrase(is_new=False)
+    is_remote = s3.is_url(arguments.file)
+    if arguments.host_dir is not None and (is_remote or not arguments.host_dir.startswith("/")):
+        raise InvalidArgument(
+            "--host-dir needs an absolute path, and a --from that is not in S3"
+        )
+    if not is_remote and not os.path.exists(arguments.file):
+        raise NotFound(
+            f"this machine has no {arguments.file}. If only the hosts have that directory, copy"
+            " its newest .backup file here, and give that with --from and --host-dir DIR"
+        )
+    arguments.passphrase = files.ask_passphrase(is_new=False)
 
 
 class Backup(Struct, frozen=True, kw_only=True):
@@ -67,13 +80,15 @@ class Backup(Struct, frozen=True, kw_only=True):
 
     Attributes:
         local_directory: this machine's path of the place, if that is a directory.
+        folders: the folders of repositories that the place has.
     """
 
     file: str
-    cluster_id: str
+    facts: SnapshotFacts
     snapshot: bytes
     origin: Origin
     local_directory: str = ""
+    folders: tuple[str, ...] = ()
 
     async def found(self, client: Client, address: str) -> None:
         """Make a host that is in its mesh the first manager."""
@@ -84,7 +99,8 @@ class Backup(Struct, frozen=True, kw_only=True):
             if isinstance(error, Unavailable) and _NO_MANAGER not in str(error):
                 raise
             raise FailedPrecondition(
-                "its Shoal is too old for --from: leave out --package, or upgrade it"
+                "its Shoal is too old for --from: install this version there,"
+                " without an older --package, and run `shoal restart`"
             ) from error
 
     async def check_continues(self, client: Client, host: str) -> None:
@@ -93,7 +109,7 @@ class Backup(Struct, frozen=True, kw_only=True):
             status = await patiently(lambda: read_status(client))
         except UnknownRoute:
             status = None
-        if status is None or status.cluster_id != self.cluster_id:
+        if status is None or status.cluster_id != self.facts.cluster_id:
             raise FailedPrecondition(
                 f"{host} is a node of a cluster that was not created from these backups: name"
                 " hosts that are in no cluster. No host was changed."
@@ -104,21 +120,15 @@ class Backup(Struct, frozen=True, kw_only=True):
         if not self.local_directory or self.origin.source is None:
             return []
         directory = self.origin.source.destination.location
-        wanted = [name for name in _REPOSITORIES if os.path.isdir(self._local(name))]  # noqa: ASYNC240
-        for name in (*wanted, posixpath.basename(self.file)):
+        # After a take-over, the file may have expired.
+        file = () if recruit.is_node else (posixpath.basename(self.file),)
+        for name in (*self.folders, *file):
             test = ("test", "-e", posixpath.join(directory, name))
             if (await recruit.host.attempt(test, as_root=True)).status:
-                copy = (
-                    "rsync",
-                    "-a",
-                    "--mkpath",
-                    self._local(""),
-                    f"{recruit.name}:{directory}",
-                )
                 text = (
-                    f"it would be a manager, and managers read the backups from their own"
-                    f" {directory}, which lacks {name} there.\n  Mount the directory, or copy"
-                    f" it: `{shlex.join(copy)}`. If it has another path there, add --host-dir."
+                    f"as a manager it reads the backups from its own {directory}, which lacks"
+                    f" {name} there.\n  Mount {self.local_directory} there, or copy it with"
+                    " `rsync -a`. If it has another path on the hosts, add --host-dir DIR."
                 )
                 return [Objection(recruit.name, "", text)]
         return []
@@ -133,9 +143,6 @@ class Backup(Struct, frozen=True, kw_only=True):
         text = "restic, which reads the backups, is missing.\n  Run `apt-get install restic`."
         return [Objection(recruit.name, "", text)]
 
-    def _local(self, name: str) -> str:
-        return posixpath.join(self.local_directory, name)
-
 
 async def read_status(client: Client) -> RecreationStatus | None:
     return await client.get(RECREATION_STATUS.path(), RecreationStatus | None)  # type: ignore[arg-type]
@@ -143,40 +150,35 @@ async def read_status(client: Client) -> RecreationStatus | None:
 
 async def read_backup(arguments: argparse.Namespace) -> Backup:
     """Choose and decrypt the backup. No host is contacted."""
-    given, now = arguments.file, SystemClock().now()
-    at = None if arguments.at is None else parse_time(arguments.at, now)
+    given, host_dir = arguments.file, arguments.host_dir
+    at = None if arguments.at is None else parse_time(arguments.at, SystemClock().now())
     await places.choose_file(arguments, allows_time_for_file=True)
     snapshot = await files.read_cluster_backup(arguments)
-    cluster_id = files.cluster_in(snapshot, arguments.file)
+    facts = await asyncio.to_thread(facts_of, snapshot, arguments.file)
     place = posixpath.dirname(arguments.file)
-    is_remote = s3.is_url(place)
-    place = place if is_remote else os.path.abspath(place)  # noqa: ASYNC240
+    if not (is_remote := s3.is_url(place)):
+        place = await asyncio.to_thread(os.path.abspath, place)
+    folders = await _repositories_beside(arguments, place)
     destination, credentials = files.access_to(place, arguments)
-    is_named_bucket = is_remote and given != arguments.file
-    is_source = is_named_bucket or await _has_repositories(arguments, place)
-    if arguments.host_dir is not None:
-        if is_remote or not is_source or not arguments.host_dir.startswith("/"):
-            raise InvalidArgument(
-                "--host-dir is the absolute path on the managers of a directory with backups"
-                f" of volumes or images, and {place} is to be that directory here"
-            )
-        destination = msgspec.structs.replace(destination, location=arguments.host_dir)
+    destination = replace(destination, location=host_dir or place)
+    is_source = folders or host_dir or (is_remote and given != arguments.file)
     source = BackupSource(destination=destination, credentials=credentials)
     return Backup(
         file=arguments.file,
-        cluster_id=cluster_id,
+        facts=facts,
         snapshot=snapshot,
         origin=Origin(source=source if is_source else None, at=at),
         local_directory="" if is_remote else place,
+        folders=folders,
     )
 
 
-async def _has_repositories(arguments: argparse.Namespace, place: str) -> bool:
-    """Whether a file is in its schedule's place. One that was saved by hand is not."""
-    if not any(places.backups_among(place, [posixpath.basename(arguments.file)])):
-        return False
+async def _repositories_beside(arguments: argparse.Namespace, place: str) -> tuple[str, ...]:
+    """Return none for a backup that was taken by hand: it may have its own passphrase."""
+    if parse_name(posixpath.basename(arguments.file)) is None:
+        return ()
     async with open_storage(*files.access_to(place, arguments), SystemClock()) as storage:
         try:
-            return any([await storage.folders(folder) for folder in _REPOSITORIES])
+            return tuple([name for name in _REPOSITORIES if await storage.folders(name)])
         except FailedPrecondition:  # a key for one file may not be allowed to list
-            return False
+            return ()

@@ -1,0 +1,286 @@
+"""A cluster that is created from a backup has none of the old nodes, and waits for its data."""
+
+import pytest
+from msgspec.structs import replace
+
+from manager.backup.restore import separation
+from manager.backup.restore.recreation_report import recreation_status
+from manager.backup.restore.recreation_steps import giving_labels, plan_lost_data, starting
+from manager.backup.volumes.catalog import Saved
+from manager.orchestration.control_loop.table import TABLE
+from manager.store.tables import Tables
+from manager.view import is_stopped
+from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
+from shoal.model.changes import Decision, Group
+from shoal.model.container import Mount
+from shoal.model.mesh import MeshMember
+from shoal.model.objects import JobStatus
+from shoal.model.recreation import RECREATED, Recreation
+from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
+from shoal.model.shoal_labels import ABANDON_VOLUMES, BACKUP_EXCLUDE, JOB_SCHEDULE
+from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
+from shoal.model.spec.task import Placement
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.states import NodeState, TaskState
+from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.volumes.locations import (
+    AnonymousVolumes,
+    NodeVolumes,
+    VolumeClaim,
+    VolumeReport,
+)
+from tests.builders import (
+    Ids,
+    at,
+    make_cluster,
+    make_node,
+    make_service,
+    make_spec,
+    make_task,
+    settle,
+    tables,
+)
+
+NOW, IDS = at(3600), Ids()
+ROWS = Mount(type="volume", source="rows", target="/db")
+JOB = ServiceMode(replicated_job=ReplicatedJob())
+
+
+def service(name="db", *mounts, app="shop", labels=(), **more):
+    labels = {APP_LABEL: app, **dict(labels)}
+    return make_service(name, make_spec(name=name, mounts=mounts, labels=labels, **more))
+
+
+def apply(view, changes):
+    settle(view, Decision(groups=(Group(tuple(changes)),)))
+
+
+def lead(view, seconds=0):
+    for row in TABLE:
+        for key in list(row.all_keys(view)):
+            settle(view, row.decide(view, key, at(seconds), IDS))
+
+
+def having(node, *volumes):
+    return NodeVolumes(id=NodeVolumes.id_for(node), report=VolumeReport(local=volumes))
+
+
+def named(identity, hostname):
+    node = make_node(identity)
+    return replace(node, description=replace(node.description, hostname=hostname))
+
+
+def recreated(*objects, nodes=("a",), up_to=None) -> Tables:
+    """Return the cluster made from these objects on n1 and n2, once `nodes` have joined."""
+    old = make_node("n1", labels={"disk": "ssd"}), make_node("n2")
+    backup = tables(make_cluster(), *old, *objects)
+    lead(backup)
+    view = tables(
+        *(backup.cluster(), *backup.nodes(), *backup.services(), *backup.tasks()),
+        *(o for o in objects if hasattr(o, "table")),
+        *backup.all_keyed(VolumeClaim),
+    )
+    for step in separation.steps(backup, separation.record_of("mark", at(0), up_to, NOW)):
+        apply(view, step(view))
+    assert not list(view.nodes())
+    for index, hostname in enumerate(nodes):
+        view.put(named(f"new{index}", hostname))
+    return view
+
+
+def record(view):
+    return view.keyed(Recreation, RECREATED)
+
+
+def placed(view, except_apps=()):
+    """Start the held services; return those that have a task on a new node."""
+    apply(view, starting(view, record(view), except_apps, NOW))
+    for _ in range(3):
+        lead(view, 3600)
+    tasks = (task for task in view.tasks() if task.wanted and not task.ended)
+    return {
+        task.service_spec.name for task in tasks if task.node_id and view.node(task.node_id)
+    }
+
+
+def status(view, absent=()):
+    return recreation_status(view, "id", record(view), absent)
+
+
+def saved(volume="rows", seconds=0, copy="1", **more):
+    fields = {"run": "r", "reason": "", "mount": "", "node": "", "method": "files", "size": 0}
+    fields |= {"cluster": make_cluster().id, "is_anonymous": False, **more}
+    snapshot = f"{volume}/{copy}@{seconds}"
+    return Saved(
+        repository=volume, snapshot=snapshot, taken_at=at(seconds), copy=copy, **fields
+    )
+
+
+def plan(view, *backups, app="shop"):
+    return plan_lost_data(view, record(view), app, backups)
+
+
+def test_old_mesh_is_gone_and_the_take_over_is_pending():
+    member = MeshMember(id="mesh-member/10.0.0.1", address="10.0.0.1", public_key="k")
+    earlier = PendingTakeOver(id="take-over/pending", backup_taken_at=NOW, own_places=("/x",))
+    view = recreated(member, earlier)
+    assert not view.all_keyed(MeshMember)
+    pending = view.keyed(PendingTakeOver, PENDING)
+    assert (pending.backup_taken_at, pending.own_places) == (at(0), ())
+
+
+@pytest.mark.parametrize("state", [TaskState.RUNNING, TaskState.PREPARING])
+@pytest.mark.parametrize("labels", [{}, {ABANDON_VOLUMES: "host-n1,n1"}])
+def test_database_waits_on_a_host_with_the_old_name(state, labels):
+    db = service("db", ROWS, labels=labels)
+    view = recreated(db, make_task("t1", db, state=state), nodes=("host-n1",))
+    assert placed(view) == set()
+    assert status(view).awaited_data == ("shop",)
+
+
+def test_anonymous_volume_is_awaited():
+    db = service()
+    names = {"/db": "0123"}
+    kept = AnonymousVolumes(id="anonymous-volumes/db", node_id="n1", hostname="h", names=names)
+    view = recreated(db, make_task("t1", db), kept)
+    assert placed(view) == set()
+    assert [volume.volume for volume in plan(view, saved("db.db")).volumes] == ["0123"]
+
+
+def test_pinned_host_path_is_not_created_empty_on_a_host_with_the_old_name():
+    db = service("db", Mount(type="bind", source="/srv/db", target="/db"))
+    rule = PathRule(path="/srv/db", use=PathUse.PINNED, nodes={"n1": "host-n1"}, create=True)
+    pins = AppPlacement(
+        id="app-placement/shop", app="shop", planned_at=NOW, paths={"db": (rule,)}
+    )
+    view = recreated(db, make_task("t1", db), pins, nodes=("host-n1",))
+    assert placed(view) == set()
+    (waiting,) = status(view).services
+    assert waiting.is_stuck
+    assert "waits for host path /srv/db on old-host-n1" in waiting.reason
+
+
+def test_global_service_with_a_volume_stays_stopped():
+    db = service("db", ROWS, mode=ServiceMode(global_=Global()))
+    view = recreated(db, make_task("t1", db, slot=0), having("n1", "rows"))
+    assert placed(view) == set()
+    assert "shoal app start --app shop" in status(view).obstacles[0]
+
+
+def test_excluded_volume_begins_empty_and_is_named():
+    cache = service("cache", ROWS, labels={BACKUP_EXCLUDE: "true"})
+    view = recreated(cache, make_task("t1", cache))
+    assert placed(view) == {"cache"}
+    assert any("backups exclude them: rows" in remark for remark in status(view).remarks)
+
+
+def test_services_start_after_their_app_has_its_data_unless_a_user_had_stopped_them():
+    web, blog, off = service("web"), service("blog", app="blog"), service("off")
+    stop = ServiceStop(id="service-stop/off", spec_version=off.spec_version)
+    view = recreated(web, blog, off, stop, make_task("t1", web), make_task("t2", blog))
+    assert placed(view, except_apps=("shop",)) == {"blog"}
+    assert placed(view) == {"blog", "web"}
+    view.put(replace(stop, id="service-stop/web", updated_at=NOW))
+    apply(view, starting(view, record(view), (), NOW))
+    assert is_stopped(view, view.service("web"))
+
+
+def test_neither_a_completed_job_nor_a_running_cron_job_is_repeated():
+    ran = JobStatus(last_execution=at(0))
+    once = replace(service("once", mode=JOB), job_status=ran)
+    cron = replace(service("cron", mode=JOB, labels={JOB_SCHEDULE: "@hourly"}), job_status=ran)
+    job = {"job_iteration": 0, "desired_state": TaskState.COMPLETE}
+    tasks = make_task("t1", once, state=TaskState.COMPLETE, **job), make_task("t2", cron, **job)
+    assert placed(recreated(once, cron, *tasks)) == set()
+
+
+def test_node_gets_the_labels_of_its_namesake_once():
+    view = recreated(nodes=("host-n1",))
+    apply(view, giving_labels(view, record(view), NOW))
+    assert view.node("new0").spec.labels == {"disk": "ssd"}
+    view.put(named("new0", "host-n1"))
+    apply(view, giving_labels(view, record(view), NOW))
+    assert view.node("new0").spec.labels == {}
+
+
+@pytest.mark.parametrize(
+    ("constraint", "remedy"),
+    [
+        ("node.labels.disk==ssd", "docker node update --label-add disk=ssd NODE"),
+        ("node.hostname == host-n1", "--constraint-rm 'node.hostname == host-n1' web"),
+    ],
+)
+def test_unmet_constraint_is_reported_with_its_command(constraint, remedy):
+    web = service("web", placement=Placement(constraints=(constraint,)))
+    view = recreated(web, make_task("t1", web))
+    assert placed(view) == set()
+    assert remedy in status(view).services[0].reason
+
+
+def with_database(**options):
+    db = service("db", ROWS)
+    return recreated(db, make_task("t1", db), **options)
+
+
+def test_plan_takes_the_newest_backup_of_this_cluster_up_to_the_time():
+    backups = saved(seconds=1), saved(seconds=2), saved(seconds=3, cluster="other")
+    assert plan(with_database(), *backups).volumes[0].snapshot == "rows/1@2"
+    assert plan(with_database(up_to=at(1)), *backups).volumes[0].snapshot == "rows/1@1"
+    assert "give a later --at" in plan(with_database(up_to=at(0)), *backups).omissions[0]
+    assert "no backup" in plan(with_database(), backups[2]).omissions[0]
+
+
+def test_plan_never_replaces_restored_data_even_if_its_new_node_is_down():
+    view = with_database(nodes=("a", "b"))
+    (claim,) = view.all_keyed(VolumeClaim)
+    view.put(replace(claim, node_id="new0", hostname="a"))
+    view.put(replace(view.node("new0"), state=NodeState.DOWN, session=None))
+    assert not plan(view, saved()).volumes
+    assert not status(view).awaited_data
+
+
+def test_plan_keeps_a_volume_that_a_reused_host_has():
+    view = with_database(nodes=("host-n1",))
+    view.put(having("new0", "rows"))
+    assert placed(view) == set()
+    planned = plan(view, saved())
+    assert not planned.volumes
+    assert "shoal volume use rows --node host-n1" in planned.omissions[0]
+
+
+def test_plan_restores_the_replicas_for_which_there_are_nodes():
+    db = service("db", ROWS, replicas=2)
+    view = recreated(db, make_task("t1", db), make_task("t2", db, slot=2, node="n2"))
+    planned = plan(view, saved(), saved(copy="2"))
+    assert [volume.copy for volume in planned.volumes] == ["1"]
+    assert "another replica has its volume" in planned.omissions[0]
+
+
+def test_volumes_of_two_old_nodes_go_to_two_new_ones():
+    db, blog = service("db", ROWS), service("blog", replace(ROWS, source="posts"), app="blog")
+    tasks = make_task("t1", db), make_task("t2", blog, node="n2")
+    view = recreated(db, blog, *tasks, nodes=("a", "b"))
+    plans = plan(view, saved()), plan(view, saved("posts"), app="blog")
+    assert [planned.volumes[0].hostname for planned in plans] == ["a", "b"]
+
+
+def test_replicated_volume_is_restored_plain_and_then_replicated():
+    db, both = service("db", ROWS), ("n1", "n2")
+    copies = VolumeRecord(
+        name="rows",
+        uid="u",
+        epoch=1,
+        phase=Phase.REPLICATED,
+        primary="n1",
+        copies=both,
+        current=both,
+    )
+    volume = ReplicatedVolume(id="replicated-volume/rows", record=copies, incarnation=1)
+    view = recreated(db, make_task("t1", db), volume, nodes=("a", "b"))
+    assert placed(view) == set()
+    assert plan(view, saved()).volumes
+    assert not status(view).to_replicate
+    (claim,) = view.all_keyed(VolumeClaim)
+    view.put(replace(claim, node_id="new0", hostname="a"))
+    assert status(view).to_replicate == ("rows",)

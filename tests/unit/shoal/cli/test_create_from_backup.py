@@ -1,0 +1,89 @@
+"""What `shoal cluster create --from` reads and refuses before it contacts a host."""
+
+import argparse
+import asyncio
+import gzip
+
+import msgspec
+import pytest
+
+from shoal.cli.backup import files, places
+from shoal.cli.cluster import from_backup
+from shoal.common.backup.encryption import encrypt
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+
+NAME, OTHER = (f"shoal-{letter * 12}-20200101T030000Z.backup" for letter in "ab")
+RECORDS = {
+    "shoal/cluster": {"id": "a" * 25},
+    "shoal/network/n": {"id": "n", "pools": [{"subnet": "10.31.0.0/16"}]},
+}
+
+
+@pytest.fixture(scope="module")
+def content() -> bytes:
+    encode = msgspec.json.encode
+    lines = [{"format": 1}, *({"key": k, "value": encode(v)} for k, v in RECORDS.items())]
+
+    async def snapshot():
+        yield gzip.compress(b"".join(encode(line) + b"\n" for line in lines))
+
+    async def encrypted():
+        return b"".join([chunk async for chunk in encrypt(snapshot(), "secret")])
+
+    return asyncio.run(encrypted())
+
+
+@pytest.fixture
+def place(tmp_path, content, monkeypatch):
+    monkeypatch.setenv(files.PASSPHRASE, "secret")
+    (tmp_path / NAME).write_bytes(content)
+    (tmp_path / "volumes/rows").mkdir(parents=True)
+    return tmp_path
+
+
+def read(*words) -> from_backup.Backup:
+    parser = argparse.ArgumentParser()
+    from_backup.add_arguments(parser)
+    arguments = parser.parse_args(list(map(str, words)))
+    from_backup.prepare(arguments)
+    return asyncio.run(from_backup.read_backup(arguments))
+
+
+def test_scheduled_file_gives_its_place_and_the_time_is_for_the_volumes(place):
+    backup = read("--from", place / NAME, "--at", "2020-01-02 03:00 UTC")
+    assert (backup.facts.cluster_id, backup.facts.subnets) == ("a" * 25, ("10.31.0.0/16",))
+    assert backup.origin.source.destination.location == str(place)
+    assert backup.origin.source.credentials.passphrase == "secret"
+    assert backup.origin.at.day == 2
+
+
+def test_file_taken_by_hand_keeps_the_place_and_passphrase_of_its_schedule(place):
+    assert read("--from", (place / NAME).rename(place / "by-hand")).origin.source is None
+
+
+def test_user_chooses_among_clusters_on_a_terminal(place, monkeypatch):
+    async def ask(lines, _prompt):
+        assert len(lines) == 3
+        return "aa"
+
+    (place / OTHER).touch()
+    monkeypatch.setattr(places, "has_terminal", lambda: False)
+    with pytest.raises(InvalidArgument, match="--cluster-id"):
+        read("--from", place)
+    monkeypatch.setattr(places, "has_terminal", lambda: True)
+    monkeypatch.setattr(places, "ask", ask)
+    backup = read("--from", place, "--host-dir", "/mnt/backups")
+    assert backup.file == str(place / NAME)
+    assert backup.origin.source.destination.location == "/mnt/backups"
+
+
+def test_unusable_flags_and_passphrase_are_refused(place, monkeypatch):
+    with pytest.raises(InvalidArgument, match="--take-over needs --from"):
+        read("--take-over")
+    with pytest.raises(InvalidArgument, match="absolute path"):
+        read("--from", place, "--host-dir", "backups")
+    with pytest.raises(NotFound, match="--host-dir"):
+        read("--from", place / "missing")
+    monkeypatch.setenv(files.PASSPHRASE, "wrong")
+    with pytest.raises(ClusterError, match="passphrase"):
+        read("--from", place)

@@ -1,0 +1,55 @@
+"""`shoal cluster create --from` with the backups and the hosts of the last release."""
+
+import os
+import shutil
+
+import pytest
+
+from tests.e2e.mesh_cluster import MeshCluster
+from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
+from tests.e2e.test_cluster_from_backup import COMPOSE, DOCKERFILE, rows, write
+from tests.tools import tool
+from tests.upgrade.versions import TODAY
+
+pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
+
+
+def test_backups_without_mesh_and_images_name_the_apps_to_deploy(third, tmp_path, monkeypatch):
+    tool("restic")
+    monkeypatch.setenv("SHOAL_BACKUP_PASSPHRASE", "a phrase for this test")
+    project, place = tmp_path / "shop", tmp_path / "backups"
+    (project / "data").mkdir(parents=True)
+    (project / "Dockerfile").write_text(DOCKERFILE)
+    (project / "compose.yaml").write_text(COMPOSE.replace("node.labels.disk==ssd", ""))
+    shutil.copy(tool("busybox"), project)
+    hosts = MeshCluster(f"f{os.getpid() % 100000}")
+    hosts.shoal = (str(third.shoal),)
+    try:
+        hosts.up(2, 0, "--mesh", "--bare")
+        hosts.docker("m1", "swarm", "init", "--advertise-addr", hosts.hosts["m1"]["address"])
+        for command in (
+            ("deploy", "-f", str(project / "compose.yaml")),
+            ("backup", "schedule", "@yearly", "--to", str(place), "--volumes"),
+        ):
+            if command[0] == "backup":
+                write(hosts, "m1", "saved")
+            done = hosts.run_shoal("m1", *command)
+            assert done.returncode == 0, done.stderr
+        create = "cluster", "create", "--from", str(place), "m2"
+        with ssh_hosts(hosts.plan) as laptop:
+            assert "too old for --from" in laptop.refused(*create)
+        assert not hosts.call("m2", "/info")["Swarm"]["NodeID"]
+
+        hosts.sandbox("stop", "m2")
+        hosts.shoal = (str(TODAY.shoal),)
+        hosts.sandbox("start", "m2")
+        with ssh_hosts(hosts.plan) as laptop:
+            done = laptop.run("shoal", *create)
+            assert done.returncode == 1
+            assert "No backup has the images of shop: run `shoal deploy`" in done.stdout
+            print(done.stdout, done.stderr)
+            laptop.shoal("deploy", cwd=project)
+            assert "Running: shop" in laptop.shoal(*create)
+        assert rows(hosts, "m2") == {"saved"}
+    finally:
+        hosts.sandbox("down")
