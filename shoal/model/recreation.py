@@ -69,7 +69,7 @@ class LostDataRestore(FullJSON, frozen=True, kw_only=True):
 
 
 class StartRequest(FullJSON, frozen=True, kw_only=True):
-    """Start the held services, except those of the apps that still get their data."""
+    """Start the held services, except those of the apps that still get images or data."""
 
     except_apps: tuple[str, ...] = ()
 
@@ -81,6 +81,7 @@ class RecreatedService(FullJSON, frozen=True, kw_only=True):
     app: str = ""
     is_ready: bool = False
     is_stuck: bool = False
+    has_crashed: bool = False
     reason: str = ""
 
 

@@ -54,20 +54,23 @@ def recreation_status(
         awaited_images=tuple(sorted(coming.difference(failure.apps if failure else ()))),
         awaited_data=tuple(sorted({v.app for v in awaited_volumes(view)} | restoring)),
         to_replicate=tuple(plain if replicates else ()),
-        services=tuple(_services(view, gone)),
+        services=tuple(_services(view, record, gone)),
         obstacles=tuple(_obstacles(view, record, gone)),
         remarks=(*_about_data(view, record, plain), *_about_hosts(view, record)),
     )
 
 
-def _services(view: View, without_image: Container[str]) -> Iterator[RecreatedService]:
+def _services(
+    view: View, record: Recreation, without_image: Container[str]
+) -> Iterator[RecreatedService]:
     for service in sorted(view.services(), key=lambda each: each.spec.name):
         spec, app = service.spec, app_of(service.spec.labels)
         if is_temporary(spec.labels) or job_schedule(spec) or is_stopped(view, service):
             continue
         tasks = readiness_of(view, service)
         blocked, reason = tasks.blocked, ""
-        is_stuck = tasks.lacks_nodes or bool(tasks.given_up) or len(tasks.crashed) >= _CRASHES
+        crashed = [task for task in tasks.crashed if task.created_at >= record.created_at]
+        is_stuck = tasks.lacks_nodes or bool(tasks.given_up) or len(crashed) >= _CRASHES
         if tasks.is_ready:
             is_stuck = False
         elif unmet := _unmet_constraint(view, service):
@@ -77,11 +80,16 @@ def _services(view: View, without_image: Container[str]) -> Iterator[RecreatedSe
         elif blocked is not None and blocked.status.state <= TaskState.PENDING:
             reason = blocked.status.err
             is_stuck |= not reason.startswith((HELD, "waits for task"))
-        elif witnesses := tasks.crashed or tasks.retried or tasks.coming:
+        elif witnesses := tasks.given_up or crashed or tasks.retried or tasks.coming:
             reason = trouble_of(witnesses[-1])
             is_stuck |= (app or spec.name) in without_image
         yield RecreatedService(
-            name=spec.name, app=app, is_ready=tasks.is_ready, is_stuck=is_stuck, reason=reason
+            name=spec.name,
+            app=app,
+            is_ready=tasks.is_ready,
+            is_stuck=is_stuck,
+            has_crashed=bool(crashed),
+            reason=reason,
         )
 
 
@@ -120,10 +128,11 @@ def _obstacles(view: View, record: Recreation, without_image: list[str]) -> Iter
         yield f"These volumes lack their data: {', '.join(sorted(lost))}."
     for service in filter(None, (view.service(ServiceID(i)) for i in record.without_data)):
         if is_stopped(view, service):
+            name, app = service.spec.name, app_of(service.spec.labels)
+            start = f"shoal app start --app {app}" if app else f"docker service update {name}"
             yield (
-                f"Service {service.spec.name} is stopped, because each old node had its own"
-                " volume for it, which cannot move. To start it with empty ones: `shoal app"
-                f" start --app {app_of(service.spec.labels)}`. restic can read the backups."
+                f"Service {name} is stopped, because each old node had its own volume for it,"
+                f" which cannot move. To start it without that data: `{start}`."
             )
 
 

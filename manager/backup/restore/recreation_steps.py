@@ -46,7 +46,7 @@ def starting(
         if (version := record.held.get(service.id)) is None:
             continue
         stop = view.keyed(ServiceStop, service.id)
-        if app_of(service.spec.labels) in except_apps:
+        if (app_of(service.spec.labels) or service.spec.name) in except_apps:
             held[service.id] = version
         elif stop and (stop.spec_version, stop.updated_at) == (version, record.created_at):
             yield Delete(stop)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.backup.restore import anonymous_volumes
 from manager.backup.restore.old_nodes import old_id, old_name
 from manager.backup.volumes.coverage import all_volumes
+from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, is_stopped
@@ -33,7 +34,7 @@ from shoal.model.replication.requests import VolumeRequest
 from shoal.model.states import TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
-from shoal.model.volumes.local_volumes import volumes_of_task
+from shoal.model.volumes.local_volumes import local_volumes, volumes_of_task
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     OutdatedCopy,
@@ -183,6 +184,10 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
         for volume in all_volumes(backup)
         if not volume.can_move and volume.volume not in excluded
         for name in volume.services
+    } | {
+        spec.name
+        for spec in (s.spec for s in running if s != proxy_service(view))
+        if is_global(spec) and not app_of(spec.labels) and local_volumes(spec)
     }
     return replace(
         record,

@@ -4,6 +4,7 @@ The managers keep the progress, so a repeated command continues, and replaces no
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
@@ -34,10 +35,12 @@ from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _POLL_SECONDS = 0.25
 _APPS_AT_ONCE = 4
+_HEAD_START_SECONDS = 5.0
+"""How long services with volumes start alone. They may need the app's others to get ready."""
 _STEADY_SECONDS = 1.0
 """How long all services must be ready: one may exit right after its start."""
 _STUCK_SECONDS = 10.0
-"""How long a service must seem stuck: a second attempt or a late node may help it."""
+"""How long a stuck service gets for another attempt, and one that has crashed must run."""
 _START_SECONDS = 600.0
 """How long to wait while no further service becomes ready."""
 _ADDRESS_SECONDS = 10.0
@@ -49,32 +52,38 @@ class Recovery:
     def __init__(self, client: Client, display: Display) -> None:
         self._client = client
         self._display = display
-        self._errors: list[str] = []
+        self._errors = defaultdict[str, list[str]](list)
         self._remarks: list[str] = []
+        self._held: set[str] = set()
+        self._turns = asyncio.Semaphore(_APPS_AT_ONCE)
 
     async def run(self, origin: Origin) -> RecreationStatus:
         """Return the status once nothing more happens by itself."""
         await self._post(shoal_routes.RECREATION_CONTINUE.path(), origin)
-        status = await self._wait_for_images()
-        waiting, turns = set(status.awaited_data), asyncio.Semaphore(_APPS_AT_ONCE)
-
-        async def start() -> None:
-            request = StartRequest(except_apps=tuple(waiting))
-            await self._post(shoal_routes.RECREATION_START.path(), request)
-
-        async def restore(app: str) -> None:
-            async with turns:
-                await self._restore(app)
-            waiting.remove(app)
-            await start()
-
-        await start()
+        status = await self._status()
+        with_data, waiting = status.awaited_data, {*status.awaited_images, *status.awaited_data}
+        self._held = set(waiting)
+        await self._start()
         async with asyncio.TaskGroup() as group:
-            for app in status.awaited_data:
-                group.create_task(restore(app), name=app)
+            while waiting:  # the leader fetches the images by itself, and reports a failure
+                for app in sorted(waiting):
+                    if app in status.awaited_images:
+                        self._show(app, "Fetching", "its images")
+                        continue
+                    waiting.remove(app)
+                    work = self._restore(app) if app in with_data else self._start(app)
+                    group.create_task(work, name=app)
+                await asyncio.sleep(_POLL_SECONDS)
+                status = await self._status()
         for volume in (await self._status()).to_replicate:
             await self._replicate(volume)
         return await self._wait_for_services()
+
+    async def _start(self, *apps: str) -> None:
+        """Start these apps' stopped services, and those of all that wait for nothing."""
+        self._held.difference_update(apps)
+        request = StartRequest(except_apps=tuple(self._held))
+        await self._post(shoal_routes.RECREATION_START.path(), request)
 
     async def _post(self, path: str, body: object) -> None:
         await patiently(lambda: self._client.send("POST", path, body=body))
@@ -88,34 +97,33 @@ class Recovery:
         row = Progress(kind="app", name=app, state=state, detail=detail, **outcome)
         self._display.update(row)
 
-    async def _wait_for_images(self) -> RecreationStatus:
-        """The leader fetches them by itself, and reports a failure."""
-        while (status := await self._status()).awaited_images:
-            for app in status.awaited_images:
-                self._show(app, "Fetching", "its images")
-            await asyncio.sleep(_POLL_SECONDS)
-        return status
-
     async def _restore(self, app: str) -> None:
         """Restore an app's volumes. A failure is kept for the report, and stops no other."""
         path, request = shoal_routes.RECREATION_RESTORE.path(), LostDataRequest(app=app)
-        self._show(app, "Finding", "the backups of its volumes")
         try:
-            begun = await patiently(
-                lambda: self._client.call("POST", path, LostDataRestore, body=request)
-            )
-            self._errors += (f"{app}: {text}" for text in begun.left_out)
-            if begun.restore is not None:
-                await self._follow(begun.restore)
-                for text in begun.restored:
-                    self._display.note(f"Restored volume {text}")
+            async with self._turns:
+                self._show(app, "Finding", "the backups of its volumes")
+                begun = await patiently(
+                    lambda: self._client.call("POST", path, LostDataRestore, body=request)
+                )
+                self._errors[app] += begun.left_out
+                if begun.restore is not None:
+                    await self._follow(begun.restore)
+            for text in begun.restored:
+                self._display.note(f"Restored volume {text}")
         except ClusterError as error:
-            self._errors.append(f"{app}: the restore of its volumes failed: {error}")
+            self._errors[app].append(f"the restore of its volumes failed: {error}")
+        await self._start(app)
 
     async def _follow(self, status: RestoreStatus) -> None:
-        path = shoal_routes.APP_RESTORE_STATUS.path(app=status.app)
+        app, swapped_at = status.app, monotonic()
+        path = shoal_routes.APP_RESTORE_STATUS.path(app=app)
         while status.state is RestoreState.RUNNING:
-            self._show(status.app, "Restoring", status.steps[-1] if status.steps else "")
+            self._show(app, "Restoring", status.steps[-1] if status.steps else "its volumes")
+            if not any(step.startswith("Starting ") for step in status.steps):
+                swapped_at = monotonic()
+            elif app in self._held and monotonic() - swapped_at > _HEAD_START_SECONDS:
+                await self._start(app)
             await asyncio.sleep(_POLL_SECONDS)
             status = await patiently(lambda: self._client.get(path, RestoreStatus))
         self._remarks += (step for step in status.steps if step.startswith("Warning: "))
@@ -132,14 +140,19 @@ class Recovery:
             self._remarks.append(f"Volume {volume} could not be replicated: {error}")
 
     async def _wait_for_services(self) -> RecreationStatus:
-        seen, since = None, monotonic()
+        were_ready: set[str] = set()
+        progress_at = late_at = monotonic()
         while True:
-            status = await self._status()
+            status, now = await self._status(), monotonic()
             late = [service for service in status.services if not service.is_ready]
-            if (names := [service.name for service in late]) != seen:
-                seen, since = names, monotonic()
-            patience = _STUCK_SECONDS if all(s.is_stuck for s in late) else _START_SECONDS
-            is_over = monotonic() - since >= (patience if late else _STEADY_SECONDS)
+            if (ready := {s.name for s in status.services if s.is_ready}) - were_ready:
+                were_ready, progress_at = were_ready | ready, now
+            if late:
+                patience = _STUCK_SECONDS if all(s.is_stuck for s in late) else _START_SECONDS
+                late_at, is_over = now, now - progress_at >= patience
+            else:
+                has_crashed = any(service.has_crashed for service in status.services)
+                is_over = now - late_at >= (_STUCK_SECONDS if has_crashed else _STEADY_SECONDS)
             for app in sorted({service.app or service.name for service in status.services}):
                 own = ", ".join(s.name for s in late if app == (s.app or s.name))
                 if not own:
@@ -154,7 +167,7 @@ class Recovery:
         """Print what runs and what is left to do, offer the take-over; return the exit code."""
         late = [service for service in status.services if not service.is_ready]
         obstacles = [
-            *self._errors,
+            *(f"{app}: {text}" for app in status.awaited_data for text in self._errors[app]),
             *status.obstacles,
             *(f"Service {s.name} does not run: {s.reason or 'it has no task'}" for s in late),
         ]

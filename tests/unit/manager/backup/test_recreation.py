@@ -161,11 +161,14 @@ def test_pinned_host_path_is_not_created_empty_on_a_host_with_the_old_name():
     assert "waits for host path /srv/db on old-host-n1" in waiting.reason
 
 
-def test_global_service_with_a_volume_stays_stopped():
-    db = service("db", ROWS, mode=ServiceMode(global_=Global()))
+@pytest.mark.parametrize(
+    ("app", "start"), [("shop", "shoal app start --app shop"), ("", "docker service update db")]
+)
+def test_global_service_with_a_volume_stays_stopped(app, start):
+    db = service("db", ROWS, app=app, mode=ServiceMode(global_=Global()))
     view = recreated(db, make_task("t1", db, slot=0), having("n1", "rows"))
     assert placed(view) == set()
-    assert "shoal app start --app shop" in status(view).obstacles[0]
+    assert start in status(view).obstacles[0]
 
 
 def test_excluded_volume_begins_empty_and_is_named():
