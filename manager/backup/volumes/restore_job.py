@@ -22,7 +22,7 @@ from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_failures import awaiting, ending
 from manager.backup.volumes.restore_holds import RestoreHolds
 from manager.backup.volumes.restore_plan import aftermath, is_recreated, undeployed
-from manager.backup.volumes.restore_replication import asks_for_copies, replicate
+from manager.backup.volumes.restore_replication import asks_for_copies, is_labelled, replicate
 from manager.backup.volumes.restore_rights import check_unprivileged
 from manager.backup.volumes.restore_starts import missing_images
 from manager.backup.volumes.restore_targets import targets_of
@@ -174,7 +174,7 @@ class RestoreJob:
                 holds.check()
                 await ready.swap()
                 origins[volume] = await tools.node_volumes.origin(*_place(volume))
-            new = [v for v in volumes if v in self._empty]
+            new = [v for v in volumes if v in self._empty or is_labelled(self._view, v)]
             await self._wait_for_reports(
                 [v for v in new if not primary_of(self._view, v.volume)]
             )

@@ -28,9 +28,15 @@ def asks_for_copies(view: View, volume: RestoredVolume, labels: Mapping[str, str
     """Whether a plain volume's services have the label; without any, whether its backup has."""
     if volume.lost_node is not None or view.keyed(ReplicatedVolume, volume.volume):
         return False
-    if services := services_using(view, volume.volume):
-        return any(volume.volume in labelled_volumes(service.spec) for service in services)
+    if services_using(view, volume.volume):
+        return is_labelled(view, volume)
     return wants_copies(labels)
+
+
+def is_labelled(view: View, volume: RestoredVolume) -> bool:
+    """Whether a service's label would create the volume anew, empty, if no node reported it."""
+    services = services_using(view, volume.volume)
+    return any(volume.volume in labelled_volumes(service.spec) for service in services)
 
 
 async def replicate(tools: JobTools, volume: RestoredVolume, labels: Mapping[str, str]) -> str:
