@@ -47,7 +47,6 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(third, tmp_path
             done = laptop.run("shoal", *create)
             assert done.returncode == 1
             assert "No backup has the images of shop: run `shoal deploy`" in done.stdout
-            print(done.stdout, done.stderr)
             laptop.shoal("deploy", cwd=project)
             assert "Running: shop" in laptop.shoal(*create)
         assert rows(hosts, "m2") == {"saved"}

@@ -27,6 +27,7 @@ from shoal.model.plugins import ClusterPlugin
 from shoal.model.recreation import RecreatedService, Recreation, RecreationStatus
 from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
+from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore
@@ -47,7 +48,8 @@ def recreation_status(
     restoring = {restore.app for restore in view.all_keyed(AppRestore) if not restore.has_ended}
     plain = _without_second_copy(view, record)
     replicates = len(list(view.nodes())) >= COPIES and view.keyed(PendingTakeOver, PENDING)
-    gone = sorted({image.owner for image in without_copy(view, images)})
+    lacked = _images_of_idle_services(view)
+    gone = sorted({image.owner for image in without_copy(view, images) if image.name in lacked})
     return RecreationStatus(
         cluster_id=cluster,
         backup_taken_at=record.backup_taken_at,
@@ -58,6 +60,12 @@ def recreation_status(
         obstacles=tuple(_obstacles(view, record, gone)),
         remarks=(*_about_data(view, record, plain), *_about_hosts(view, record)),
     )
+
+
+def _images_of_idle_services(view: View) -> set[str]:
+    """A running service may lack an image too: that of a seed which its volume has had."""
+    idle = (service for service in view.services() if not readiness_of(view, service).running)
+    return {name for service in idle for name in image_names(service.spec)}
 
 
 def _services(

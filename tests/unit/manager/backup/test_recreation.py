@@ -221,6 +221,17 @@ def test_unmet_constraint_is_reported_with_its_command(constraint, remedy):
     assert remedy in status(view).services[0].reason
 
 
+def test_image_without_a_backup_is_an_obstacle_until_its_service_runs():
+    digest = "sha256:" + "0" * 64
+    web = service("shop_web", image=f"shop-web:latest@{digest}")
+    view = recreated(web, make_task("t1", web))
+    assert placed(view) == {"shop_web"}
+    assert "images of shop: run `shoal deploy`" in status(view, {digest}).obstacles[0]
+    (task,) = (task for task in view.tasks() if task.wanted and not task.ended)
+    view.put(replace(task, status=replace(task.status, state=TaskState.RUNNING)))
+    assert not status(view, {digest}).obstacles
+
+
 def with_database(**options):
     db = service("db", ROWS)
     return recreated(db, make_task("t1", db), **options)
