@@ -81,6 +81,7 @@ export interface VolumeBackupStatus {
   Selection: VolumeSelection | null;
   Volumes: VolumeBackup[];
   Uncovered: UncoveredData[];
+  Definitions: DefinitionStatus[];
 }
 
 export interface VolumeSelection {
@@ -110,6 +111,7 @@ export interface VolumeBackup {
   Size: number;
   Added: number;
   RestoreTest: RestoreTest | null;
+  AwaitsTakeOver: boolean;
 }
 
 export interface RestoreTest {
@@ -126,4 +128,11 @@ export interface UncoveredData {
   Service: string;
   Mount: string;
   Reason: string;
+}
+
+export interface DefinitionStatus {
+  App: string;
+  SavedAt: string | null;
+  IsBusy: boolean;
+  Error: string;
 }

@@ -9,6 +9,7 @@ export interface BackupStatus {
   Error: string;
   Overdue: string;
   Images: ImageBackupStatus | null;
+  Paused: string;
 }
 
 export interface ScheduleSpec {
