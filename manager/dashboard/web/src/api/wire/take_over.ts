@@ -1,0 +1,8 @@
+// Generated from shoal.model.take_over by `make dashboard`.
+
+export interface TakeOverStatus {
+  IsPending: boolean;
+  BackupTakenAt: string | null;
+  Paused: string[];
+  Warnings: string[];
+}
