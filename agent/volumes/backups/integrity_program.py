@@ -1,4 +1,4 @@
-"""Counts the files in a restored DIRECTORY, and checks each SQLite database in it.
+"""Counts the files in a restored DIRECTORY, and checks its SQLite databases and links.
 
 Prints the numbers and the first damage as JSON. SQLite opens files by name, so it runs confined
 to the directory. Runs in isolated Python, so it imports only the standard library and a helper.
@@ -24,13 +24,15 @@ def main(directory: str) -> None:
     os.nice(10)
     resource.setrlimit(resource.RLIMIT_AS, (_MEMORY_BYTES, _MEMORY_BYTES))
     confine(directory)
-    files, databases = 0, []
+    files, databases, damage = 0, [], ""
     for parent, _, names in os.walk("/"):
         for path in (os.path.join(parent, name) for name in names):
             files += 1
             if _is_database(path):
                 databases.append(path)
-    damage, unchecked = "", 0
+            else:
+                damage = damage or _damage_of_link(path)
+    unchecked = 0
     for path in databases:
         if (verdict := _verdict(path)) is None:
             unchecked += 1
@@ -46,6 +48,18 @@ def _is_database(path: str) -> bool:
         return False
     with open(path, "rb") as file:
         return file.read(len(_HEADER)) == _HEADER
+
+
+def _damage_of_link(path: str) -> str:
+    """Find what restic 0.14 leaves of a target that is not UTF-8: it replaces those bytes."""
+    if not os.path.islink(path) or os.path.exists(path):
+        return ""
+    if "\ufffd".encode() not in os.readlink(os.fsencode(path)):
+        return ""
+    return (
+        f"the link {path[1:]!a} came back broken, because this restic cannot store a target"
+        " that is not UTF-8: rename the target and link it again, or upgrade restic"
+    )
 
 
 def _verdict(path: str) -> str | None:

@@ -39,6 +39,17 @@ async def test_sqlite_database_with_a_collation_of_its_app_is_no_failure(volume:
     assert "SQLite database" in await restored_files.check_files(volume)
 
 
+async def test_link_whose_target_restic_has_changed_fails_the_check(volume: Path) -> None:
+    (volume / "outside").symlink_to("/etc/caf\udce9")
+    (volume / "as-named\ufffd").touch()
+    (volume / "intact").symlink_to("as-named\ufffd")
+    assert await restored_files.check_files(volume) == "4 files, 1 intact SQLite database"
+    (volume / "caf\udce9").touch()
+    (volume / "menu").symlink_to("caf\ufffd")  # what restic 0.14 makes of that name
+    with pytest.raises(FailedPrecondition, match=r"link 'menu' .* not UTF-8"):
+        await restored_files.check_files(volume)
+
+
 @pytest.mark.release
 async def test_sample_is_limited_and_notices_damage(volume: Path, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(restored_files, "SAMPLE_BYTES", 1000)
