@@ -7,6 +7,8 @@ leaves the worker's network interface. Files are random bytes, and rows are 1 KB
     one-file    1 % of a single file is rewritten, in one place
     postgres    the newest 1 % of a table's rows are updated; then, as `scattered`, every
                 hundredth row, which changes every chunk of the dump
+    recovery    instead: `shoal cluster create --from` after a total loss, beside restic by
+                hand, with --recovery-megabytes of data and with ten times as much
 """
 
 import json
@@ -20,11 +22,11 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import wait_until
+from scripts.benchmarks.host import MEGABYTE, peak_megabytes, wait_until
+from scripts.benchmarks.recovery import recovery
 from tests.e2e.cluster import ROOT, Cluster, container_of
 from tests.e2e.database_images import POSTGRES, import_postgres
 
-MEGABYTE = 1_000_000
 _FILES_PER_MEGABYTE, _ROWS_PER_MEGABYTE = 10, 1000
 _SAMPLE_SECONDS = 0.1
 _TEXT = "(SELECT string_agg(md5(random()::text), '') FROM generate_series(1, 31) WHERE id = id)"
@@ -88,7 +90,9 @@ class _Bench:
         }
 
     def peaks(self) -> dict[str, float]:
-        return {f"{name}_peak_mb": _peak(self._pid(name)) for name in ("agent", "manager")}
+        return {
+            f"{name}_peak_mb": peak_megabytes(self._pid(name)) for name in ("agent", "manager")
+        }
 
     def _pid(self, program: str) -> int:
         return self.cluster.pids("w1" if program == "agent" else "m1")[program] or 0
@@ -100,17 +104,12 @@ class _Bench:
         raise SystemExit("the worker has no interface eth0")
 
 
-def _peak(pid: int) -> int:
-    status = Path(f"/proc/{pid}/status").read_text()
-    return int(status.partition("VmHWM:")[2].split()[0]) * 1024 // MEGABYTE
-
-
 def _restic_peaks(agent: int) -> Iterator[int]:
     for entry in Path("/proc").glob("[0-9]*/stat"):
         with suppress(OSError, IndexError):  # it has ended
             pid, name, _, parent = entry.read_text().split()[:4]
             if name == "(restic)" and int(parent) == agent:
-                yield _peak(int(pid))
+                yield peak_megabytes(int(pid))
 
 
 def _files(bench: _Bench, megabytes: int) -> Figures:
@@ -160,17 +159,25 @@ def _postgres(bench: _Bench, megabytes: int) -> Figures:
         yield name, bench.next_backup("rows")
 
 
-PARTS: dict[str, Callable[[_Bench, int], Figures]] = {
+_CHANGES: dict[str, Callable[[_Bench, int], Figures]] = {
     "files": _files,
     "one-file": _one_file,
     "postgres": _postgres,
 }
+PARTS = (*_CHANGES, "recovery")
 
 
-def backups(parts: Sequence[str], sizes: Sequence[int]) -> dict[str, Any]:
+def backups(
+    parts: Sequence[str], sizes: Sequence[int], recovery_megabytes: int
+) -> dict[str, Any]:
     """Return the figures of each part, for each size in MB on a new cluster."""
     subprocess.run([str(ROOT / "scripts" / "images")], check=True, stdout=sys.stderr)
-    return {f"{megabytes} MB": _measure(parts, megabytes) for megabytes in sizes}
+    found = {}
+    if changes := [part for part in parts if part in _CHANGES]:
+        found = {f"{megabytes} MB": _measure(changes, megabytes) for megabytes in sizes}
+    if "recovery" in parts:
+        found["recovery"] = recovery(recovery_megabytes)
+    return found
 
 
 def _measure(parts: Sequence[str], megabytes: int) -> dict[str, Any]:
@@ -183,7 +190,7 @@ def _measure(parts: Sequence[str], megabytes: int) -> dict[str, Any]:
             bench.schedule()
             found = {"before": bench.peaks()}
             for part in parts:
-                found.update(PARTS[part](bench, megabytes))
+                found.update(_CHANGES[part](bench, megabytes))
             return found
     finally:
         cluster.sandbox("down")

@@ -156,6 +156,7 @@ def _add_backups_flags(parser: argparse.ArgumentParser) -> None:
     )
     size = partial(_number_in, range(1, 100_001))
     parser.add_argument("--megabytes", nargs="+", type=size, default=[250, 1000])
+    parser.add_argument("--recovery-megabytes", type=size, default=100)
 
 
 def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
@@ -262,7 +263,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
     "hosts": lambda arguments: hosts.hosts(arguments.sizes, arguments.commit),
-    "backups": lambda arguments: backups.backups(arguments.parts, arguments.megabytes),
+    "backups": lambda arguments: backups.backups(
+        arguments.parts, arguments.megabytes, arguments.recovery_megabytes
+    ),
     "binds": lambda arguments: binds.binds(arguments.megabytes, arguments.files),
     "schedule": lambda arguments: schedule.schedule(
         arguments.tasks, arguments.nodes, arguments.more, arguments.passes

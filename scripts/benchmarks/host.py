@@ -18,6 +18,7 @@ from urllib.parse import quote
 from typing_extensions import override
 
 ROOT = Path(__file__).resolve().parents[2]
+MEGABYTE = 1_000_000
 TIMEOUT = 120.0
 MAX_IDLE = 10.0
 """A connection that was idle for longer is not used again."""
@@ -195,3 +196,9 @@ def one_host() -> Iterator[Host]:
     """Create a cluster of one manager."""
     with sandbox(1, 0) as hosts:
         yield hosts[0]
+
+
+def peak_megabytes(pid: int) -> int:
+    """Return the most memory that a process has had resident."""
+    status = Path(f"/proc/{pid}/status").read_text()
+    return int(status.partition("VmHWM:")[2].split()[0]) * 1024 // MEGABYTE
