@@ -55,6 +55,7 @@ class Node:
         self.blobs: dict[str, bytes] = {}
         self.pulled: set[str] = set()
         self.sent_layers = 0
+        self.loads_together = asyncio.Barrier(1)
         self.port = 0
 
     def add(self, content: bytes) -> str:
@@ -90,6 +91,7 @@ class Node:
         return web.Response(body=self.blobs[request.match_info["digest"]])
 
     async def load(self, request: web.Request) -> web.Response:
+        await asyncio.wait_for(self.loads_together.wait(), 60)
         with tarfile.open(fileobj=io.BytesIO(await request.content.read())) as archive:
             for member in archive:
                 if member.name.startswith("blobs/"):
@@ -144,10 +146,11 @@ class Cluster:
         group = set_schedule(self.memory, request, self.manager.sealer, self.clock.now())
         await self.manager.write(*group.changes)
 
-    async def deploy(self, digest: str, name: str = "shop-web") -> None:
-        spec = make_spec(name="shop_web", image=f"{name}@{digest}", labels={APP_LABEL: "shop"})
-        before = self.memory.service_named("shop_web")
-        new = Update(replace(before, spec=spec)) if before else Create(make_service(spec=spec))
+    async def deploy(self, digest: str, name: str = "shop-web", app: str = "shop") -> None:
+        spec = make_spec(name=f"{app}_web", image=f"{name}@{digest}", labels={APP_LABEL: app})
+        before = self.memory.service_named(spec.name)
+        service = replace(make_service(spec=spec), id=app)
+        new = Update(replace(before, spec=spec)) if before else Create(service)
         await self.manager.write(new)
 
     async def back_up(self):
@@ -197,6 +200,18 @@ async def test_lost_image_returns_after_a_backup_that_could_not_read_it(tmp_path
         await cluster.recover()
         assert node.blobs == blobs
         assert cluster.count("apps/*/keys/*") == 1  # none for nodes
+
+
+@pytest.mark.release
+async def test_app_does_not_wait_for_the_images_of_another(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster:
+        node = cluster.node
+        for app in ("blog", "shop"):
+            await cluster.deploy(node.build(app.encode()), f"{app}-web", app)
+        await cluster.back_up()
+        blobs, node.blobs, node.loads_together = node.blobs, {}, asyncio.Barrier(2)
+        await cluster.recover()
+        assert node.blobs == blobs
 
 
 async def test_cluster_without_such_images_gets_no_repository(tmp_path: Path) -> None:

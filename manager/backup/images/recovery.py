@@ -1,6 +1,7 @@
 """The leader's controller that brings back, from the backups, the images that no node has."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
@@ -18,7 +19,7 @@ from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock, monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Delete, Group
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.image_backups import ImageRecoveryFailure
 from shoal.model.states import NodeState
 
@@ -28,6 +29,7 @@ CHECK_SECONDS = 60.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 600.0
 """The pause doubles, because each attempt may download all images again."""
 _LOAD_SECONDS = 7200.0
+_LOADS_AT_ONCE = 3
 _LATE_REJECTIONS, _REJECTION_SECONDS = timedelta(minutes=5), 2.0
 """A task that began before its image was back may still be waiting for a registry."""
 
@@ -89,46 +91,53 @@ class ImageRecovery:
         lost = [image for image, task in zip(images, asked, strict=True) if not task.result()]
         if not lost or (source := self._storages.scheduled()) is None:
             return {}
-        failures: dict[str, str] = {}
         try:
             async with self._storages.open(source) as repositories:
-                repository = repositories.images()
-                snapshots, loaded = await repository.snapshots(), set[str]()
-                for image in lost:
-                    try:
-                        await self._fetch(repository, snapshots, image, loaded)
-                    except ClusterError as error:
-                        failures.setdefault(image.owner, str(error))
+                return await self._fetch_all(repositories.images(), lost)
         except ClusterError as error:
             return {image.owner: str(error) for image in lost}
-        return failures
+
+    async def _fetch_all(
+        self, repository: ImageRepository, lost: Sequence[NeededImage]
+    ) -> dict[str, str]:
+        """Load several snapshots at once, so that a large app does not delay the others."""
+        snapshots, turns = await repository.snapshots(), asyncio.Semaphore(_LOADS_AT_ONCE)
+        failures, wanted = dict[str, str](), defaultdict[str, list[NeededImage]](list)
+        for image in lost:
+            if (snapshot := newest_with(snapshots, [image.digest])) is not None:
+                wanted[snapshot.id].append(image)
+            else:
+                failures[image.owner] = (
+                    f"{repository.location} does not have {image.name}: make that folder of the"
+                    " backups available on the leader"
+                )
+
+        async def fetch(snapshot: Snapshot, images: Sequence[NeededImage]) -> None:
+            try:
+                async with turns:
+                    await self._fetch(repository, snapshot, images)
+            except ClusterError as error:
+                failures.update((image.owner, str(error)) for image in images)
+
+        async with asyncio.TaskGroup() as group:
+            for snapshot in snapshots:
+                if snapshot.id in wanted:
+                    group.create_task(fetch(snapshot, wanted[snapshot.id]), name="load images")
+        return dict(sorted(failures.items()))
 
     async def _fetch(
-        self,
-        repository: ImageRepository,
-        snapshots: Sequence[Snapshot],
-        image: NeededImage,
-        loaded: set[str],
+        self, repository: ImageRepository, snapshot: Snapshot, images: Sequence[NeededImage]
     ) -> None:
-        if (snapshot := newest_with(snapshots, [image.digest])) is None:
-            raise NotFound(
-                f"{repository.location} does not have {image.name}: make that folder of the"
-                " backups available on the leader"
-            )
-        if snapshot.id not in loaded:
-            loaded.add(snapshot.id)
-            try:
-                async with (
-                    asyncio.timeout(_LOAD_SECONDS),
-                    repository.archive(snapshot) as archive,
-                ):
-                    await self._nodes.load(archive)
-            except TimeoutError as error:
-                raise FailedPrecondition(f"loading {image.name} took too long") from error
-        if not await self._nodes.is_on_a_node(image.name):
-            raise FailedPrecondition(f"no node has {image.name} after its backup was loaded")
-        self._fetched_at[image.digest] = self._clock.now()
-        _log.info("image restored from the backups", image=image.name)
+        try:
+            async with asyncio.timeout(_LOAD_SECONDS), repository.archive(snapshot) as archive:
+                await self._nodes.load(archive)
+        except TimeoutError as error:
+            raise FailedPrecondition(f"loading {images[0].name} took too long") from error
+        for image in images:
+            if not await self._nodes.is_on_a_node(image.name):
+                raise FailedPrecondition(f"no node has {image.name} after loading its backup")
+            self._fetched_at[image.digest] = self._clock.now()
+            _log.info("image restored from the backups", image=image.name)
 
     async def _record(self, failures: dict[str, str]) -> None:
         before = self._memory.keyed(ImageRecoveryFailure, SCHEDULED)
