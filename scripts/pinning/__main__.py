@@ -5,12 +5,13 @@ import asyncio
 import subprocess
 import sys
 
-from scripts.pinning import libraries, programs, traefik_image
+from scripts.pinning import environments, libraries, programs, traefik_image
 from shoal.model.errors import ClusterError
 
 _COMMANDS = {
     "libraries": "lock the newest Python libraries, or only the newest of each NAME",
     "programs": "pin the newest conda-forge builds of the programs that tests run",
+    "environments": "pin the newest conda-forge servers for tests, or only each NAME",
     "traefik": "pin the newest official image of Traefik's minor version",
     "lock": "adapt the lock to pyproject.toml, and upgrade nothing else",
     "audit": "look up the locked libraries in the OSV vulnerability database",
@@ -20,12 +21,13 @@ _COMMANDS = {
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="scripts/pins",
-        description="Without a command: refresh libraries, programs and traefik.",
+        description="Without a command: refresh libraries, programs, environments and traefik.",
     )
     commands = parser.add_subparsers(dest="command", metavar="COMMAND")
     parsers = {name: commands.add_parser(name, help=text) for name, text in _COMMANDS.items()}
     parser.set_defaults(names=[])
-    parsers["libraries"].add_argument("names", nargs="*", metavar="NAME")
+    for name in ("libraries", "environments"):
+        parsers[name].add_argument("names", nargs="*", metavar="NAME")
     arguments = parser.parse_args()
     if arguments.command == "audit":
         libraries.audit()
@@ -35,6 +37,8 @@ def main() -> None:
         libraries.upgrade(arguments.names)
     if arguments.command in (None, "programs"):
         asyncio.run(programs.refresh())
+    if arguments.command in (None, "environments"):
+        asyncio.run(environments.refresh(arguments.names))
     if arguments.command in (None, "traefik"):
         print(traefik_image.refresh())
 

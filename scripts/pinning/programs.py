@@ -19,7 +19,7 @@ from rattler.package_streaming import download_to_path, extract
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
 
 PINS = Path(__file__).with_name("programs.json")
-_CHANNEL = "conda-forge"
+CHANNEL = "conda-forge"
 _PLATFORMS = ("linux-64", "linux-aarch64")
 
 
@@ -49,7 +49,7 @@ def read_pins(file: Path = PINS) -> list[Program]:
     return msgspec.json.decode(file.read_bytes(), type=list[Program])
 
 
-async def refresh(file: Path = PINS, channel: str = _CHANNEL) -> None:
+async def refresh(file: Path = PINS, channel: str = CHANNEL) -> None:
     """Pin the newest version of each series, with its checksum for each platform."""
     programs = read_pins(file)
     for program in programs:
@@ -62,7 +62,7 @@ async def refresh(file: Path = PINS, channel: str = _CHANNEL) -> None:
     await asyncio.to_thread(file.write_bytes, text)
 
 
-def install(program: Program, prefix: Path, channel: str = _CHANNEL) -> None:
+def install(program: Program, prefix: Path, channel: str = CHANNEL) -> None:
     """Install the pinned build, unless it is installed already."""
     platform = str(Subdir.current())
     build = program.builds.get(platform)
@@ -81,13 +81,13 @@ def install(program: Program, prefix: Path, channel: str = _CHANNEL) -> None:
     target.parent.mkdir(parents=True, exist_ok=True)
     with TemporaryDirectory(dir=target.parent) as scratch:
         archive = Path(scratch, build.file)
-        _download(f"{Channel(channel).base_url}{platform}/{build.file}", build.sha256, archive)
+        download(f"{Channel(channel).base_url}{platform}/{build.file}", build.sha256, archive)
         extract(archive, Path(scratch, "unpacked"))
         Path(scratch, "unpacked/bin", program.name).replace(target)
     stamp.write_text(wanted)
 
 
-def _download(url: str, sha256: str, target: Path) -> None:
+def download(url: str, sha256: str, target: Path) -> None:
     try:
         asyncio.run(download_to_path(Client.default_client(), url, target))
     except (OSError, RuntimeError) as error:

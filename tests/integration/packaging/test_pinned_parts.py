@@ -14,7 +14,7 @@ from zipfile import ZipFile
 import pytest
 from rattler import Subdir
 
-from scripts.pinning import libraries, programs, traefik_image
+from scripts.pinning import environments, libraries, programs, traefik_image
 from shoal.cli.distribution.libraries import install_wheel
 from shoal.cli.distribution.lock import LOCK
 from shoal.common.host.own_files import ROOT
@@ -173,6 +173,14 @@ def test_changed_or_missing_program_is_not_installed(program, index, tmp_path):
     with pytest.raises(Unavailable, match="cannot download"):
         programs.install(program, tmp_path, index)
     assert list((tmp_path / "tools/bin").iterdir()) == []
+
+
+def test_environment_with_a_changed_package_is_not_installed(program, index, tmp_path):
+    ((platform, build),) = program.builds.items()
+    pinned = environments.Environment([], {f"{platform}/{build.file}": "0" * 64})
+    with pytest.raises(FailedPrecondition, match="has the checksum"):
+        environments.install(pinned, tmp_path / "root", index)
+    assert not (tmp_path / "root").exists()
 
 
 def test_refresh_pins_the_newest_patch_release_of_the_image(index, tmp_path):
