@@ -62,7 +62,8 @@ async def test_postgres_comes_back_with_settings_rights_and_other_files(bench: B
     warnings = await bench.restore(saved, "exact")
 
     assert (saved.content.format, saved.warnings) == (DumpFormat.POSTGRES, ())
-    assert [warning for warning in warnings if "ANALYZE" not in warning] == []
+    (warning,) = (warning for warning in warnings if "ANALYZE" not in warning)
+    assert "loaded only with a search_path" in warning
     assert sql(bench, "exact", STATE) == state
     assert sql(bench, "exact", "SHOW max_connections") == "33"
     shown = f"cd {PGDATA}; ls -A; cat pgdata/exports/a.csv; tail -n 1 pgdata/pg_hba.conf"

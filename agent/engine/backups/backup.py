@@ -12,9 +12,11 @@ from agent.engine.backups import dump_choice
 from agent.engine.backups.dump_choice import Dump, VolumeUser
 from agent.engine.backups.guards import check_room, guarded
 from agent.engine.backups.scripts import USERS_COMMAND, Script, launch_of
+from agent.engine.backups.served_directories import databases_in, served_directories
 from agent.engine.backups.sqlite_mounts import file_mounts
 from agent.engine.container import Container
 from agent.engine.engine import Engine
+from agent.engine.records import MountPoint
 from agent.engine.volume_replacement import (
     files_to_read,
     plain_volume,
@@ -147,7 +149,14 @@ class VolumeBackup:
         self, users: Sequence[VolumeUser], content: SnapshotContent
     ) -> Summary:
         directories = await asyncio.to_thread(data_directories, self._files)
-        self._doubts += dump_choice.file_copy_warnings(directories, users)
+        in_use = [
+            found
+            for user in users
+            for mount, databases in user.volumes
+            for found in databases
+            if mount.name == self._volume.name and user.serves(found.format)
+        ]
+        self._doubts += dump_choice.file_copy_warnings(in_use, users)
         async with AsyncExitStack() as stack:
             if stopped := dump_choice.stopped_databases(directories, users):
                 await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
@@ -194,7 +203,7 @@ class VolumeBackup:
                 source=sources.get(container.record.owner),
                 programs=await self._programs(container),
                 volumes=[
-                    (mount, await self._databases_in(mount.name))
+                    (mount, await self._databases_in(container, mount))
                     for mount in container.record.mounts
                     if mount.type == "volume" and mount.rw
                 ],
@@ -208,19 +217,24 @@ class VolumeBackup:
             for container in self._writers()
         ]
 
-    async def _databases_in(self, name: str) -> list[DataDirectory]:
-        volumes = self._engine.volumes
+    async def _databases_in(
+        self, container: Container, mount: MountPoint
+    ) -> list[DataDirectory]:
+        volumes, name = self._engine.volumes, mount.name
         if name not in volumes or volumes.get(name).options:  # a file server may hang
             return []
         files = Path(volumes.get(name).mountpoint)
-        return await volumes.on_files(name, partial(data_directories, files))
+        served = await asyncio.to_thread(served_directories, await self._pids(container))
+        return await volumes.on_files(name, partial(databases_in, files, mount, served))
 
     async def _programs(self, container: Container) -> frozenset[str]:
+        return await asyncio.to_thread(_names_of, await self._pids(container))
+
+    async def _pids(self, container: Container) -> Iterable[int]:
         try:
-            pids = await self._engine.runtime.pids(container.id)
+            return await self._engine.runtime.pids(container.id)
         except (Conflict, NotFound):  # it has just exited
-            return frozenset()
-        return await asyncio.to_thread(_names_of, pids)
+            return ()
 
 
 def _names_of(pids: Iterable[int]) -> frozenset[str]:

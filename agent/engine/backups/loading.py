@@ -9,6 +9,7 @@ from pathlib import Path
 from agent.engine.backups.scripts import (
     USERS_COMMAND,
     Script,
+    ScriptFailed,
     launch_of,
 )
 from agent.engine.backups.temporary_service import SERVER_WAIT_SECONDS, TemporaryService
@@ -19,7 +20,7 @@ from agent.images.store import ImageStore
 from agent.volumes import archives
 from agent.volumes.backups import other_files, snapshots
 from agent.volumes.backups.databases.database import Database
-from agent.volumes.backups.databases.detection import data_directories
+from agent.volumes.backups.databases.detection import DATABASES, directory_of
 from agent.volumes.backups.databases.own_files import OWN_FILES, OwnFiles
 from agent.volumes.image_content import is_empty
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -81,6 +82,7 @@ class DumpLoading:
         self._kind = kind
         self._report = report
         self._is_started = False
+        self._is_repair = False
         self._env: Mapping[str, str] = {}
         self._set_aside: list[str] = []
 
@@ -92,6 +94,20 @@ class DumpLoading:
         The directory above `target` is used for files that are not yet in their place.
         """
         content = await snapshots.content_of(restic, snapshot)
+        attempt = partial(self._attempt, volume, restic, snapshot, content, target)
+        try:
+            return await attempt()
+        except ScriptFailed as error:
+            database = None if self._loader.settings.load else DATABASES.get(self._kind)
+            if database is None or error.status != database.repairable_status:
+                raise
+        self._is_started, self._is_repair, self._set_aside = False, True, []
+        await uninterrupted(asyncio.to_thread(other_files.make_empty, target))
+        return await attempt()
+
+    async def _attempt(
+        self, volume: str, restic: Restic, snapshot: str, content: SnapshotContent, target: Path
+    ) -> tuple[str, ...]:
         load = partial(self._load, volume, restic, snapshot, content, target)
         if not content.other_files or self._kind not in OWN_FILES:
             return await load()
@@ -191,6 +207,7 @@ class DumpLoading:
                 **env,
                 **database.script_env(launch_of(container)),
                 **database.dump_env(beginning),
+                "SHOAL_REPAIR": "1" if self._is_repair else "",
                 "SHOAL_WAIT": str(SERVER_WAIT_SECONDS),
             }
             text = (
@@ -205,9 +222,8 @@ class DumpLoading:
         """Return where the database is; refuse to replace a volume with files that lack it."""
         if self._kind is DumpFormat.CUSTOM and not is_empty(files):
             return files
-        for found in data_directories(files):
-            if found.format is self._kind and found.has_files:
-                return files / found.path
+        if self._kind in DATABASES and (found := directory_of(files, self._kind)):
+            return files / found.path
         raise FailedPrecondition(
             f"service {self._loader.service} does not keep its data in the volume at"
             f" {self._loader.path}, so the dump was not restored"

@@ -27,7 +27,12 @@ from agent.engine.volume_replacement import staging_directory
 from agent.images.store import ImageStore
 from agent.volumes.backups import restored_files
 from agent.volumes.backups.content_checks import CHECKS
-from agent.volumes.backups.databases.detection import DATABASES, DataDirectory, data_directories
+from agent.volumes.backups.databases.detection import (
+    DATABASES,
+    DataDirectory,
+    data_directories,
+    directory_of,
+)
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
 from shoal.model.errors import (
@@ -118,6 +123,8 @@ class RestoreTest:
         await restore(job, restic, directory, self._report)
         self._started, files = None, directory / FILES_DIRECTORY
         found = [d for d in await asyncio.to_thread(data_directories, files) if d.has_files]
+        if (kind := job.format) and kind in DATABASES and kind not in (d.format for d in found):
+            found += filter(None, [await asyncio.to_thread(directory_of, files, kind)])
         self._report("checking the files")
         checked = [await restored_files.check_files(files)]
         for database in found:

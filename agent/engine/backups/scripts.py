@@ -24,11 +24,21 @@ exec sh -ec 'eval "$SHOAL_COMMAND"'
 
 _CHUNK_BYTES = 256 << 10
 _ERROR_BYTES = 16 << 10
+_MARKS = (WARNING.encode(), DOUBT.encode())
+_MARKED_BYTES = 64 << 10
 _ERROR_LINES = 4
 _LINE_LENGTH = 300
 _CAUSE = re.compile(r"\b(ERROR|FATAL|PANIC)\b")
 _SECRET_NAME = re.compile("PASS|PWD|SECRET|TOKEN|AUTH$|KEY$")
 _SHORTEST_SECRET = 4
+
+
+class ScriptFailed(FailedPrecondition):
+    """A script has exited with `status`."""
+
+    def __init__(self, message: str, status: int) -> None:
+        super().__init__(message)
+        self.status = status
 
 
 def launch_of(container: Container) -> Launch:
@@ -134,9 +144,8 @@ class Script:
         said, status = await errors, await process.wait()
         if status:
             reason = last_lines(said or output, {**launch_of(self._container).env, **self._env})
-            raise FailedPrecondition(
-                f"{self._title} failed with exit code {status}: {reason}".removesuffix(": ")
-            )
+            message = f"{self._title} failed with exit code {status}: {reason}"
+            raise ScriptFailed(message.removesuffix(": "), status)
         self.warnings, self.doubts = _marked(said, WARNING), _marked(said, DOUBT)
 
 
@@ -165,7 +174,13 @@ async def _feed(process: asyncio.subprocess.Process, data: AsyncIterable[bytes])
 
 
 async def _tail(stream: asyncio.StreamReader | None) -> str:
-    kept = b""
+    """Return the last messages, after the earlier warnings and doubts."""
+    marked, kept = b"", b""
     while stream is not None and (data := await stream.read(_ERROR_BYTES)):
-        kept = (kept + data)[-_ERROR_BYTES:]
-    return kept.decode(errors="replace")
+        kept += data
+        if len(kept) > _ERROR_BYTES:
+            cut = kept.rfind(b"\n", 0, -_ERROR_BYTES) + 1
+            lines = kept[:cut].splitlines(keepends=True)
+            marked += b"".join(line for line in lines if line.startswith(_MARKS))
+            marked, kept = marked[:_MARKED_BYTES], kept[cut:][-_MARKED_BYTES:]
+    return (marked + kept).decode(errors="replace")

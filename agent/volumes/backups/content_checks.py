@@ -15,7 +15,7 @@ add() { tables=$((tables + 1)) rows=$((rows + $1)); }
 
 # A row as text includes the values that are stored outside of the table.
 _POSTGRES = r"""
-export PGOPTIONS='-c statement_timeout=0'
+export PGOPTIONS='-c statement_timeout=0 -c search_path=pg_catalog'
 databases=$(sql -c 'SELECT oid FROM pg_database WHERE datallowconn')
 for database in $databases; do
     name=$(sql -c "SELECT datname FROM pg_database WHERE oid = $database")

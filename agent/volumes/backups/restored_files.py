@@ -10,13 +10,12 @@ import msgspec
 
 from agent.volumes.backups import snapshots
 from agent.volumes.backups.databases.detection import DATABASES, matches
-from agent.volumes.backups.databases.own_files import OWN_FILES
+from agent.volumes.backups.databases.own_files import REDIS_FILES
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.backup.restic import Restic, literal_pattern
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.wording import counted
-from shoal.model.volumes.snapshot_content import DumpFormat
 
 SAMPLED_ABOVE = 1 << 30
 SAMPLE_BYTES = 256 << 20
@@ -85,7 +84,7 @@ async def choose_sample(restic: Restic, snapshot: str, rng: random.Random) -> Sa
 def _is_of_server(parts: tuple[str, ...]) -> bool:
     if not 0 < len(parts) <= _MARKER_DEPTH:
         return False
-    return parts[-1] in _MARKERS or matches(parts[0], OWN_FILES[DumpFormat.REDIS].names)
+    return parts[-1] in _MARKERS or matches(parts[0], REDIS_FILES)
 
 
 async def _files(output: AsyncIterator[bytes]) -> AsyncIterator[_Entry]:

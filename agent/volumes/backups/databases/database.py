@@ -67,6 +67,8 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
             must not accept the temporary server with which an image creates the database.
         dump: writes a dump to standard output.
         load: loads a dump from standard input into a new database.
+        repairable_status: if `load` exits with this, it runs once more on a new database, with
+            `$SHOAL_REPAIR` set.
         script_env: returns further variables for the scripts.
         dump_env: returns further variables for `load`, given the first MiB or more of the dump.
         for_loading: returns how to start the container into which a dump is loaded. `secret`
@@ -81,6 +83,7 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
     connect: str
     dump: str
     load: str
+    repairable_status: int | None = None
     script_env: Callable[[Launch], Mapping[str, str]] = lambda _: {}
     dump_env: Callable[[bytes], Mapping[str, str]] = lambda _: {}
     for_loading: Callable[[Launch, str], Launch] = lambda launch, _: launch

@@ -2,7 +2,7 @@
 
 import errno
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from fnmatch import fnmatchcase
 from itertools import islice
@@ -12,7 +12,7 @@ import msgspec
 
 from agent.volumes.backups.databases import mongodb, mysql, postgres, redis
 from agent.volumes.backups.databases.database import Database
-from agent.volumes.backups.databases.own_files import OWN_FILES, OwnFiles
+from agent.volumes.backups.databases.own_files import REDIS_FILES, OwnFiles
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 DATABASES: Mapping[DumpFormat, Database] = {
@@ -43,16 +43,34 @@ class DataDirectory(msgspec.Struct, frozen=True):
     has_files: bool = True
 
 
-def data_directories(volume: Path) -> list[DataDirectory]:
-    """Return the databases near the top of a volume. An empty volume may be Redis's."""
+def data_directories(volume: Path, also_at: Iterable[str] = ()) -> list[DataDirectory]:
+    """Return the databases near the top of a volume, and at the paths `also_at` in it.
+
+    An empty volume may be Redis's.
+    """
     with _below(volume, "") as top:
         found = list(_search(top, ()))
         may_be_redis = all(matches(e.name, _BEFORE_REDIS_SAVES) for e in _entries(top, 0))
+    for path in also_at:
+        with suppress(FileNotFoundError, NotADirectoryError), _below(volume, path) as directory:
+            if (kind := _kind_of(directory)) is not None and (kind, path) not in found:
+                found.append((kind, path))
     # A file of Redis is complete at any time, and may as well be a copy that a user made.
     found = [(kind, path) for kind, path in found if kind is not DumpFormat.REDIS] or found[:1]
     if not found and may_be_redis:
         return [DataDirectory(DumpFormat.REDIS, "", is_alone=True, has_files=False)]
     return [DataDirectory(kind, path, is_alone=len(found) == 1) for kind, path in found]
+
+
+def directory_of(volume: Path, kind: DumpFormat) -> DataDirectory | None:
+    """Return a database that a restored volume should have, however deep it lies."""
+    for found in data_directories(volume):
+        if found.format is kind and found.has_files:
+            return found
+    for parent, _, _, directory in os.fwalk(volume):
+        if _kind_of(directory) is kind:
+            return DataDirectory(kind, os.path.relpath(parent, volume), is_alone=False)
+    return None
 
 
 def own_entries(volume: Path, path: str, own: OwnFiles) -> tuple[set[str], set[str]]:
@@ -67,14 +85,20 @@ def matches(name: str, patterns: str) -> bool:
     return any(fnmatchcase(name, pattern) for pattern in patterns.split())
 
 
-def _search(directory: int, path: tuple[str, ...]) -> Iterator[tuple[DumpFormat, str]]:
+def _kind_of(directory: int, depth: int = 0) -> DumpFormat | None:
     for kind, database in DATABASES.items():
         if any(_exists(directory, marker) for marker in database.markers):
-            yield kind, "/".join(path)
+            return kind
+    has_redis = any(matches(entry.name, REDIS_FILES) for entry in _entries(directory, depth))
+    return DumpFormat.REDIS if has_redis else None
+
+
+def _search(directory: int, path: tuple[str, ...]) -> Iterator[tuple[DumpFormat, str]]:
+    if (kind := _kind_of(directory, len(path))) is not None:
+        yield kind, "/".join(path)
+        if kind is not DumpFormat.REDIS:
             return
     entries = _entries(directory, len(path))
-    if any(matches(entry.name, OWN_FILES[DumpFormat.REDIS].names) for entry in entries):
-        yield DumpFormat.REDIS, "/".join(path)
     if len(path) < _MAX_DEPTH and len(entries) <= _most_entries(len(path)):
         for name in sorted(entry.name for entry in entries):
             with (

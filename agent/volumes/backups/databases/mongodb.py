@@ -42,7 +42,8 @@ connect() {
 # Only a replica set has an oplog, which makes the dump that of one moment. Collections that
 # are read at the same time would be mixed differently in each dump, and not deduplicate.
 # A standalone server's dump is consistent if nothing was written meanwhile. Each line of
-# mongotop counts the writes to each collection since the line before.
+# mongotop counts the writes to each collection since the line before. It omits a collection
+# that is new, gone or used for the first time, which the server's own counters reveal.
 _DUMP = r"""
 set -- mongodump --archive --numParallelCollections=1
 case $reason in *'"members"'*) tool "$@" --oplog; exit ;; esac
@@ -52,8 +53,14 @@ written() {
         sed -n '/^"config\./d; /^"local\./d
             s/^"\(.*\)":{"total".*"write":{"time":[0-9]*,"count":[1-9].*/\1/p' | sed -n 1p
 }
+counters() {
+    fields=opLatencies.writes.ops,catalogStats.collections
+    for name in drop dropDatabase renameCollection; do
+        fields=$fields,metrics.commands.$name.total
+    done
+    tool mongostat --json --humanReadable=false --rowcount=1 -o $fields </dev/null
+}
 find_write() {
-    ended=$(date -u +%Y%m%d%H%M%S)
     while IFS= read -r line; do
         collection=$(written "$line")
         [ -z "$collection" ] || { cause="$collection was written to during the dump"; return; }
@@ -66,9 +73,17 @@ exec 5>&1
     read -r watcher
     trap 'kill -9 "$watcher" 2>/dev/null || true' EXIT
     cause="mongotop cannot tell whether the database was written to during the dump"
+    before=$(counters) || before=unknown
     IFS= read -r line || true
     tool "$@" </dev/null >&5
+    ended=$(date -u +%Y%m%d%H%M%S)
+    after=$(counters) || after=
     find_write
+    if [ -z "$cause" ] && [ "$before" != "$after" ]; then
+        cause="the database was written to during the dump"
+        [ -n "$after" ] && [ "$before" != unknown ] ||
+            cause="mongostat cannot tell whether $cause"
+    fi
     [ -z "$cause" ] || doubt "$cause, and a standalone MongoDB is not dumped at one moment:" \
         "make it a replica set of one member, with --replSet in its command and rs.initiate()"
 }
@@ -76,10 +91,26 @@ exec 5>&1
 
 # mongorestore keeps a user that exists, so the root user has the service's password. It can be
 # told to replay an oplog only if the archive has one, which its first bytes say.
+# After damage in the archive it waits for that oplog for ever, and says why only with -vv.
 _LOAD = r"""
 set -- mongorestore --archive --stopOnError --bypassDocumentValidation
 [ -z "${SHOAL_HAS_OPLOG:-}" ] || set -- "$@" --oplogReplay
-tool "$@"
+{ tool sh -c 'echo $$; exec "$@"' - "$@" -vv || echo failed; } 2>&1 | {
+    read -r loader
+    cause= last=
+    while IFS= read -r line; do
+        case $line in
+        failed) fail "${cause:-$last}" ;;
+        *"Failed: "*) cause=${line#*Failed: } ;;
+        *"demux finishing (err:<nil>)") ;;
+        *"demux finishing (err:"*)
+            cause=${cause:-${line#*err:}}
+            (sleep 5; kill -9 "$loader") >/dev/null 2>&1 &
+            ;;
+        esac
+        last=$line
+    done
+}
 [ -z "${SHOAL_HAS_OPLOG:-}" ] ||
     warn "the backup has no configuration of the replica set: run rs.initiate() again"
 """

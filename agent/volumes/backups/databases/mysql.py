@@ -81,6 +81,17 @@ unprotected_tables() {
 }
 """
 
+# Prints why root seems to have made accounts or rights that the image does not make again.
+_WORK_OF_ROOT = r"""
+work_of_root() {
+    statement='(^|[^a-z_])(CREATE +(USER|ROLE) |GRANT +.* +ON +.* +TO +)'
+    grep -lsiE "$statement" /docker-entrypoint-initdb.d/* | sed 's/$/ changes accounts/'
+    usual='^GRANT USAGE ON | TO `?PUBLIC'
+    grants=$(sql -e 'SHOW GRANTS' </dev/null | grep -cvE "$usual") || true
+    [ "$grants" -le 1 ] || echo "$user has further rights"
+}
+"""
+
 # With a line for each row, a changed row does not shift the rest, which then deduplicates.
 _DUMP = r"""
 dumper=$(program mariadb-dump mysqldump)
@@ -124,10 +135,14 @@ END
     [ "$missing" -le 0 ] ||
         fail "user $user cannot read all databases: set MYSQL_ROOT_PASSWORD to root's password"
     # With a random password, usually nobody has been root to add an account.
-    say=doubt
-    [ -z "$(setting MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD)" ] || say=warn
-    $say "the dump has no accounts but those that the image makes from its variables:" \
-        "set MYSQL_ROOT_PASSWORD to root's password"
+    say=doubt signs=$(work_of_root) random=
+    if [ -n "$(setting MARIADB_RANDOM_ROOT_PASSWORD MYSQL_RANDOM_ROOT_PASSWORD)" ]; then
+        random=", which the server's first start has printed"
+        [ -n "$signs" ] || say=warn
+    fi
+    $say "the dump has no accounts but those that the image makes from its" \
+        "variables${signs:+, although $(listed "$signs")}: set MYSQL_ROOT_PASSWORD to root's" \
+        "password$random"
 fi
 
 before=$(unprotected_tables)
@@ -146,7 +161,9 @@ fi
 
 # A dump replaces all accounts. Those that the image has just made, with the service's passwords
 # and one for its health check, are made again in the same session.
+# An empty password is spelled out, or MySQL expires it and MariaDB keeps that of the dump.
 # With automatic_sp_privileges, the dump's DROP PROCEDURE would revoke the rights it has loaded.
+# An event would change tables that are half loaded.
 # MySQL refuses the system tables of an earlier release, so its own get the rows of the dump.
 _LOAD = r"""
 read_dump() {
@@ -173,9 +190,13 @@ if [ "$user" = root ]; then
         sql -e "/*!80017 SET print_identified_with_as_hex = ON */;
             SHOW CREATE USER $account; SHOW GRANTS FOR $account" </dev/null || kill $$
     done | sed -e '/^GRANT PROXY/d' -e 's/;*$/;/' \
-        -e '/^CREATE USER IF NOT EXISTS/!s/^CREATE USER/ALTER USER/')
+        -e '/^CREATE USER IF NOT EXISTS/!s/^CREATE USER/ALTER USER/' \
+        -e "/^ALTER USER/{/ IDENTIFIED /!s/\`;\$/\` IDENTIFIED BY '';/;}" \
+        -e "/^ALTER USER/s/\(_password'\) REQUIRE /\1 BY '' REQUIRE /")
     sql -e 'SET GLOBAL max_allowed_packet = 1073741824;
         SET GLOBAL automatic_sp_privileges = 0' </dev/null
+    [ "$(sql -e 'SELECT @@event_scheduler' </dev/null)" != ON ] ||
+        sql -e 'SET GLOBAL event_scheduler = OFF' </dev/null
 fi
 {
     [ "$user" != root ] || echo 'SET sql_log_bin = 0;'
@@ -214,7 +235,7 @@ MYSQL = Database(
     servers=("mysqld", "mariadbd"),
     markers=("ibdata1", "mysql.ibd"),
     connect=_CONNECT,
-    dump=_SPECIAL_TABLES + EXACT_FLOATS + _DUMP,
+    dump=_SPECIAL_TABLES + EXACT_FLOATS + _WORK_OF_ROOT + _DUMP,
     load=_LOAD,
     dump_env=_dump_env,
     for_loading=_for_loading,

@@ -4,6 +4,10 @@ The server prints a FLOAT with six digits, and `mysqldump` cannot ask for more. 
 therefore appends an UPDATE for each row that this rounding changes. Its snapshot begins just
 after that of the dump, and an UPDATE sets only a value that is still the rounded one. Triggers
 come last, so that the UPDATEs fire none.
+
+Sessions cannot share a snapshot, and a lock could stall the app. So a third session, whose
+snapshot begins just before the dump's, selects the same UPDATEs. If the second lacks one of
+them, that row has changed in between, and the dump is doubtful.
 """
 
 # `float_queries` prints a query for each table with a FLOAT. It selects the UPDATEs, or, where
@@ -28,7 +32,8 @@ SELECT IF(
             CONCAT('CONCAT(', QUOTE(CONCAT(field, ' = ')), ', ',
                 REPLACE(form, '@', field), ')'),
             NULL)),
-        '), '';'') FROM ', name, ' WHERE ', GROUP_CONCAT(is_rounded SEPARATOR ' OR '), ';'),
+        '), '';'') FROM ', name, ' USE INDEX () WHERE ',
+        GROUP_CONCAT(is_rounded SEPARATOR ' OR '), ';'),
     CONCAT('SELECT ', QUOTE(name), ' FROM ', name,
         IF(MAX(is_versioned), ' FOR SYSTEM_TIME ALL', ''),
         ' WHERE ', GROUP_CONCAT(is_rounded SEPARATOR ' OR '), ' LIMIT 1;'))
@@ -58,28 +63,56 @@ END
 """
 
 # The dump has begun its transaction when it names the first database. A command in a pipeline
-# reports its failure by ending the script.
+# reports its failure by ending the script. Without an index, both sessions read in one order.
 _DUMP = r"""
 session="SET NAMES utf8mb4; SET sql_mode = '', time_zone = '+00:00', foreign_key_checks = 0;"
+begin="$session SET wait_timeout = 2000000, net_write_timeout = 86400
+    /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */;
+    START TRANSACTION WITH CONSISTENT SNAPSHOT;"
+ask_for_updates() { printf '%s\n' "$queries" | sed '/ LIMIT 1;$/d'; }
 dump_then_ask() {
     { "$dumper" --routines --events --skip-triggers "$@" || kill $$; } | {
         while IFS= read -r line; do
             printf '%s\n' "$line" >&5
             case $line in "-- Current Database: "*) break ;; esac
         done
-        echo "$session SET wait_timeout = 2000000, net_write_timeout = 86400;"
-        echo 'START TRANSACTION WITH CONSISTENT SNAPSHOT;'
+        echo "$begin"
         pass_on >&5
     }
     printf '%s\n' "$session BEGIN;" >&5
-    printf '%s\n' "$queries" | sed '/ LIMIT 1;$/d'
+    ask_for_updates
+}
+
+# Passes on the later UPDATEs. The earlier ones are on descriptor 6.
+compare_updates() {
+    message=$(doubt "a FLOAT of %s changed just as the dump began, and may be rounded to six" \
+        "digits: back it up again, or change the column to DOUBLE" 2>&1)
+    LC_ALL=C awk -v message="$message" '
+        function advance() {
+            is_due = (getline due <"/dev/fd/6") > 0
+            if (due ~ /^UPDATE /) { table = substr(due, 8); sub(/ SET .*/, "", table) }
+        }
+        NR == 1 { advance() }
+        { print }
+        is_due && $0 == due { advance() }
+        END {
+            if (!NR) advance()
+            if (is_due) printf(message "\n", table) | "cat >&2"
+            while (is_due) advance()
+        }'
 }
 
 dump_exactly() {
     queries=$(float_queries)
     [ -n "$queries" ] || { "$dumper" --routines --events --triggers "$@"; return; }
     exec 5>&1
-    dump_then_ask "$@" | sql --quick
+    program awk >/dev/null
+    { echo "$begin SELECT 'begun';"; ask_for_updates; } |
+        { sql --quick --unbuffered || kill $$; } | {
+        read -r _
+        exec 6<&0 </dev/null
+        dump_then_ask "$@" | { sql --quick || kill $$; } | compare_updates
+    }
     echo 'COMMIT;'
     "$dumper" --no-data --no-create-info --no-create-db --triggers "$@"
     rounded=$(printf '%s\n' "$queries" | sed -n '/ LIMIT 1;$/p' | sql)

@@ -55,5 +55,7 @@ OWN_FILES: Mapping[DumpFormat, OwnFiles] = {
             _repair_incomplete rollback""",
         contents="*.wt collection index",
     ),
-    DumpFormat.REDIS: OwnFiles(names="*.rdb *.aof appendonlydir"),
+    DumpFormat.REDIS: OwnFiles(names="dump.rdb temp-*.rdb *.aof appendonlydir"),
 }
+REDIS_FILES = "*.rdb *.aof appendonlydir"
+"""Also matches a file that the server was told to name otherwise, and a user's copy."""

@@ -4,6 +4,9 @@ import re
 
 from agent.volumes.backups.databases.database import Database, Launch
 
+_SQL_ERROR = 3
+"""The exit status of `psql` after a statement has failed."""
+
 # postmaster.pid has the pid, the port, the socket's directory and the address in lines 1, 4, 5
 # and 6. The temporary server has no address, and is not the container's first process.
 _CONNECT = r"""
@@ -31,6 +34,10 @@ connect() {
 # pg_dumpall omits the settings and rights of the two databases that every server has. They go
 # between the roles and the first database, where pg_dump has them for any other.
 _DUMP = r"""
+closed=$(sql -c "SELECT string_agg(datname, ', ') FROM pg_database
+    WHERE NOT datallowconn AND datname <> 'template0'")
+[ -z "$closed" ] || doubt "the dump lacks databases that accept no connections: $closed." \
+    "Open them with ALTER DATABASE ... ALLOW_CONNECTIONS true"
 properties=
 for name in $(sql -c "SELECT datname FROM pg_database
     WHERE datallowconn AND datname IN ('postgres', 'template1')"); do
@@ -52,8 +59,9 @@ trap 'exit 1' TERM
 # The roles come first in a dump. The superuser exists, and keeps the service's password.
 #
 # A dump empties search_path, so a function that names another without its schema fails in an
-# index or a generated column. Before its first table, each database gets its own path, the
-# extensions' schemas, and those whose functions cannot be mistaken for another schema's.
+# index or a generated column. A repair gives each database, before its first table, its own
+# path, the extensions' schemas, and those whose functions cannot be mistaken for another's.
+# A user's function can then take the place of a built-in one, so the first attempt has no path.
 _LOAD = r"""
 export PGOPTIONS='-c statement_timeout=0 -c default_transaction_read_only=off'
 PGOPTIONS="$PGOPTIONS -c synchronous_commit=local"
@@ -88,6 +96,7 @@ path="SELECT pg_catalog.set_config('search_path', concat_ws(', ', 'pg_catalog', 
     FROM pg_proc WINDOW w AS (PARTITION BY proname)) AS functions \
     GROUP BY id HAVING bool_and(alone)) AS schemas)), false);"
 with_search_path() {
+    [ -n "${SHOAL_REPAIR:-}" ] || { cat || [ $? = 141 ] || kill $$; return; }
     table='^-- Name: .*; Type: TABLE; '
     LC_ALL=C sed -e '/^COPY .* FROM stdin;$/,/^\\\.$/b' \
         -e "/^-- Dumped by pg_dump /,/$table/s/$table/$path &/" ||
@@ -95,6 +104,9 @@ with_search_path() {
 }
 without_superuser | with_search_path |
     PGOPTIONS="$PGOPTIONS -c timescaledb.restoring=on" sql -o /dev/null
+[ -z "${SHOAL_REPAIR:-}" ] ||
+    warn "the dump loaded only with a search_path, so a view may now call a user's function" \
+        "in place of a built-in one of the same name: in functions, give each name its schema"
 
 created=$(sql -v name="$database" <<'END'
 SELECT string_agg(datname, ', ') FROM pg_database WHERE NOT datistemplate
@@ -137,5 +149,6 @@ POSTGRES = Database(
     connect=_CONNECT,
     dump=_DUMP,
     load=_LOAD,
+    repairable_status=_SQL_ERROR,
     for_loading=_for_loading,
 )

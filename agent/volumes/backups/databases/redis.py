@@ -24,6 +24,9 @@ configured() {
 port=${SHOAL_PORT:-$(configured port)}
 ask() { "$client" -p "${port:-6379}" --raw "$@" </dev/null; }
 config() { ask CONFIG GET "$1" | sed -n 2p; }
+check() {
+    said=$("$checker" "$1" 2>&1) || fail "$(printf '%s\n' "$said" | sed '/^\[.*info\]/d')"
+}
 
 connect() {
     for password in "" "$(setting SHOAL_PASSWORD)" "$(configured requirepass)" "$given" \
@@ -72,7 +75,7 @@ file=$directory/.shoal-backup.rdb
 exec 3>"$file" 4<"$file"
 rm "$file"
 ask --rdb /proc/self/fd/3 >&2 || save_own_file
-"$checker" /proc/self/fd/4 >&2
+check /proc/self/fd/4
 exec cat <&4
 """
 
@@ -87,7 +90,7 @@ logs=$(config appenddirname)
 set_config save ""
 set_config appendonly no
 cat >"$file"
-"$checker" "$file" >&2
+check "$file"
 owner=$(stat -c %u:%g "$directory")
 if [ "$appendonly" = yes ]; then
     log=$directory/${log:-appendonly.aof}

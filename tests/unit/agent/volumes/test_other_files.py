@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from agent.volumes.backups import other_files
+from agent.volumes.backups.databases.detection import own_entries
 from agent.volumes.backups.databases.own_files import OWN_FILES
 from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import DumpFormat
@@ -20,6 +21,12 @@ def texts(root: Path) -> dict[str, str]:
 def test_volume_with_only_a_database_has_no_other_files(tmp_path: Path) -> None:
     write_files(tmp_path, {"dump.rdb": "", "lost+found/1": ""})
     assert other_files.excluded(tmp_path, "", OWN_FILES[DumpFormat.REDIS]) is None
+
+
+def test_users_copy_of_a_redis_file_is_one_of_the_other_files(tmp_path: Path) -> None:
+    write_files(tmp_path, {"dump.rdb": "", "temp-7.rdb": "", "before-upgrade.rdb": ""})
+    owned, others = own_entries(tmp_path, "", OWN_FILES[DumpFormat.REDIS])
+    assert (owned, others) == ({"dump.rdb", "temp-7.rdb"}, {"before-upgrade.rdb"})
 
 
 def test_new_files_stay_unless_they_are_settings_that_fit(tmp_path: Path) -> None:
