@@ -12,12 +12,17 @@ import tempfile
 from pathlib import Path
 from textwrap import dedent
 
+from tests.e2e import conda_image
 from tests.e2e.cluster import Cluster
 from tests.e2e.debian_image import debian_archive
 
 POSTGRES = "postgres:15"
 MARIADB = "mariadb:10.11"
 REDIS = "redis:7"
+MYSQL, MYSQL_9 = "mysql:8", "mysql:9"
+MONGODB = "mongo:8"
+SQLITE = "app-with-sqlite:1"
+VALKEY = "valkey/valkey:9"
 _OTHER_PACKAGES = "mariadb-server,redis-server,busybox-static"
 
 _BEGINNING = r"""#!/bin/sh -e
@@ -76,6 +81,38 @@ _MARIADB = r"""
     fi
     exec "$@"
 """
+_MYSQL = r"""
+    data=/var/lib/mysql
+    OWN=$data own_and_drop_root "$@"
+    set -- "$@" --datadir=$data --innodb-redo-log-capacity=8M --performance-schema=OFF \
+        --mysqlx=OFF --secure-file-priv=NULL
+    if [ ! -d $data/mysql ]; then
+        "$@" --initialize-insecure
+        "$@" --skip-networking &
+        until mysql -uroot -e 'SELECT 1' >/dev/null 2>&1; do sleep 0.2; done
+        root=$(setting MYSQL_ROOT_PASSWORD)
+        mysql -uroot -e "CREATE DATABASE $MYSQL_DATABASE;
+            CREATE USER $MYSQL_USER IDENTIFIED BY '$(setting MYSQL_PASSWORD)';
+            GRANT ALL ON $MYSQL_DATABASE.* TO $MYSQL_USER;
+            CREATE USER root IDENTIFIED BY '$root'; GRANT ALL ON *.* TO root WITH GRANT OPTION;
+            ALTER USER root@localhost IDENTIFIED BY '$root'"
+        kill $!
+        wait
+    fi
+    exec "$@"
+"""
+_MONGODB = r"""
+    OWN=/data/db own_and_drop_root "$@"
+    if [ "$MONGO_INITDB_ROOT_USERNAME" ] && [ ! -e /data/db/WiredTiger ]; then
+        mongod --quiet --pidfilepath /tmp/docker-entrypoint-temp-mongod.pid &
+        python -c 'import sys, pymongo; pymongo.MongoClient().admin.command(
+            "createUser", sys.argv[1], pwd=sys.argv[2], roles=["root"])' \
+            "$MONGO_INITDB_ROOT_USERNAME" "$(setting MONGO_INITDB_ROOT_PASSWORD)"
+        kill $!
+        wait
+    fi
+    exec "$@" ${MONGO_INITDB_ROOT_USERNAME:+--auth}
+"""
 _REDIS = """
     OWN=/data own_and_drop_root "$@"
     exec "$@"
@@ -101,6 +138,36 @@ def import_mariadb(cluster: Cluster, host: str) -> None:
 def import_redis(cluster: Cluster, host: str) -> None:
     changes = ("ENV REDIS_VERSION=7", "VOLUME /data", "WORKDIR /data", 'CMD ["redis-server"]')
     import_image(cluster, host, REDIS, debian_archive(_OTHER_PACKAGES), _REDIS, changes)
+
+
+def import_sqlite(cluster: Cluster, host: str) -> None:
+    """Give a host `SQLITE`, which has Python and does nothing."""
+    changes = ("VOLUME /data", "STOPSIGNAL SIGKILL", 'CMD ["sleep", "9999"]')
+    import_image(cluster, host, SQLITE, debian_archive(), 'exec "$@"', changes)
+
+
+def import_mysql(cluster: Cluster, host: str, name: str = MYSQL) -> None:
+    major = name.partition(":")[2]
+    changes = (f"ENV MYSQL_MAJOR={major}", "VOLUME /var/lib/mysql", 'CMD ["mysqld"]')
+    _import_conda(cluster, host, name, f"mysql-{major}", _MYSQL, changes)
+
+
+def import_mongodb(cluster: Cluster, host: str) -> None:
+    """Give a host `MONGODB`, which has Python and PyMongo in place of a shell."""
+    changes = ("ENV MONGO_MAJOR=8", "VOLUME /data/db /data/configdb", 'CMD ["mongod"]')
+    _import_conda(cluster, host, MONGODB, "mongodb", _MONGODB, changes)
+
+
+def import_valkey(cluster: Cluster, host: str) -> None:
+    changes = ("ENV VALKEY_VERSION=9", "VOLUME /data", "WORKDIR /data", 'CMD ["valkey-server"]')
+    _import_conda(cluster, host, VALKEY, "valkey", _REDIS, changes)
+
+
+def _import_conda(
+    cluster: Cluster, host: str, name: str, pins: str, entrypoint: str, changes: tuple[str, ...]
+) -> None:
+    changes = (f"ENV PATH={conda_image.PATH}", *changes)
+    import_image(cluster, host, name, conda_image.conda_archive(pins), entrypoint, changes)
 
 
 def import_image(

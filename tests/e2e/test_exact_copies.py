@@ -1,118 +1,241 @@
 """Real databases are backed up during writes, and have the same content after a restore."""
 
-from collections.abc import Callable
+import os
+import re
+import subprocess
+from collections.abc import Iterator
+from itertools import count
 from pathlib import Path
-from shlex import quote
-from typing import NamedTuple
 
 import pytest
 
+from tests.e2e import database_engines as engines
 from tests.e2e import database_images as images
+from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, eventually
-from tests.e2e.volume_jobs import HOST, Bench
+from tests.e2e.database_engines import DatabaseApp
+from tests.e2e.volume_jobs import HOST
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
-
-class Engine(NamedTuple):
-    """A database, and what its `client` is given as one argument.
-
-    Attributes:
-        write: adds 1 to two counters at once.
-        counters: prints both.
-        content: prints what `fill` has stored.
-    """
-
-    import_image: Callable[[Cluster, str], None]
-    client: str
-    fill: str
-    write: str = "BEGIN; UPDATE a SET n = n + 1; UPDATE z SET n = n + 1; COMMIT"
-    counters: str = "SELECT n FROM a UNION ALL SELECT n FROM z"
-    content: str = "SELECT * FROM kept"
-
-
-TABLES = (
-    "CREATE TABLE a (n int); CREATE TABLE z (n int); INSERT INTO a VALUES (0);"
-    " INSERT INTO z VALUES (0); CREATE TABLE kept (id int PRIMARY KEY, f float);"
-    " INSERT INTO kept VALUES (1, 1234567), (2, 52.520008);"
-)
-MARIADB_EXTRAS = """
-    CREATE TRIGGER spoil BEFORE UPDATE ON kept FOR EACH ROW SET NEW.f = 0;
-    CREATE TABLE h (v int, old int) WITH SYSTEM VERSIONING;
-    CREATE VIEW broken AS SELECT old FROM h;
-    SET system_versioning_alter_history = KEEP; ALTER TABLE h DROP old;
-    INSERT INTO h VALUES (1); UPDATE h SET v = 2"""
-SQLITE_CLIENT = """import sqlite3, sys
-database = sqlite3.connect("/data/app.db", timeout=60, isolation_level=None)
-for statement in sys.argv[1].split(";"):
-    for row in database.execute(statement): print(*row)"""
-
-POSTGRES = Engine(images.import_postgres, "psql -h 127.0.0.1 -U postgres -qAtc", TABLES)
-MARIADB = Engine(
-    images.import_mariadb,
-    "mariadb -h127.0.0.1 -uapp -papp-word -N shop -e",
-    TABLES + MARIADB_EXTRAS,
-    content="SELECT f + 0e0 FROM kept; SELECT v FROM h FOR SYSTEM_TIME ALL ORDER BY v",
-)
-REDIS = Engine(
-    images.import_redis,
-    """sh -c 'redis-cli -e EVAL "$0" 0'""",
-    fill="redis.call('MSET', 'a', 0, 'z', 0, 'kept', 'value')",
-    write="redis.call('INCR', 'a'); redis.call('INCR', 'z')",
-    counters="return redis.call('MGET', 'a', 'z')",
-    content="return redis.call('GET', 'kept')",
-)
-SQLITE = Engine(
-    images.import_postgres,
-    f"python3 -c {quote(SQLITE_CLIENT)}",
-    f"PRAGMA journal_mode = WAL; {TABLES}",
-)
-
-PG = ("-ePOSTGRES_HOST_AUTH_METHOD=trust", images.POSTGRES)
-MARIA = (
-    *("-eMARIADB_USER=app", "-eMARIADB_PASSWORD=app-word", "-eMARIADB_DATABASE=shop"),
-    *("-eMARIADB_ROOT_PASSWORD=root-word", images.MARIADB),
-)
-NO_SYNC = (images.REDIS, "redis-server", "--rename-command", "SYNC", "")
-IDLE = ("--stop-signal=KILL", images.POSTGRES, "sleep", "9999")
-LAYOUTS = {
-    "postgres": (POSTGRES, "/var/lib/postgresql/data", PG),
-    "mariadb": (MARIADB, "/var/lib/mysql", MARIA),
-    "redis": (REDIS, "/data", (images.REDIS,)),
-    "redis-that-sends-no-file": (REDIS, "/data", NO_SYNC),
-    "sqlite": (SQLITE, "/data", IDLE),
+ENGINES = {
+    "postgres": engines.POSTGRES,
+    "mariadb": engines.MARIADB,
+    "mysql": engines.MYSQL,
+    "redis": engines.REDIS,
+    "valkey": engines.VALKEY,
+    "mongodb": engines.MONGODB,
+    "sqlite": engines.SQLITE,
 }
-"""The engine, its volume's path, and the end of `docker service create`."""
+LAYOUTS = {"named-volume": "data", "project-folder": "./data", "volume-of-image": ""}
+PGDATA = engines.POSTGRES.path
+_NUMBERS = count()
+
+
+@pytest.fixture(scope="module")
+def scheduled(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Cluster, Path]]:
+    """Return a cluster of one host, and the storage for the backups of all its apps."""
+    cluster, storage = Cluster(f"x{os.getpid() % 100000}"), tmp_path_factory.mktemp("storage")
+    try:
+        cluster.up(1, 0)
+        shoal(cluster, HOST, "backup", "schedule", "@yearly", f"--to={storage}", "--volumes")
+        yield cluster, storage
+    finally:
+        cluster.sandbox("down")
+
+
+@pytest.fixture
+def app(scheduled: tuple[Cluster, Path], tmp_path: Path) -> Iterator[DatabaseApp]:
+    app = DatabaseApp(*scheduled, tmp_path, f"shop{next(_NUMBERS)}")
+    yield app
+    docker = app.cluster.hosts[HOST]["docker_host"]
+    remove = [*app.cluster.shoal, "-H", docker, "rm", app.name, "--volumes", "--yes"]
+    # A busy disk can take longer to delete the container than one attempt waits.
+    eventually(
+        lambda: subprocess.run(remove, check=False).returncode, lambda status: not status, 180
+    )
+
+
+def check_copy_under_writes(app: DatabaseApp) -> None:
+    engine = app.engine
+    app.ask(engine.fill)
+    content = app.ask(engine.content)
+    app.keep_writing()
+    before = eventually(lambda: int(app.ask(engine.counters)[0]), lambda found: found > 0)
+
+    app.back_up()
+    after = int(app.ask(engine.counters)[0])
+    eventually(lambda: int(app.ask(engine.counters)[0]), lambda found: found > after)
+    app.inside(f"touch {engine.path}/later")
+    app.restore()
+
+    first, second = map(int, app.ask(engine.counters))
+    assert before < after
+    assert before <= first == second <= after
+    assert app.ask(engine.content) == content != []
+    assert "later" not in app.inside(f"ls {engine.path}")
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)
-async def test_database_under_writes_is_restored_exactly(
-    cluster: Cluster, tmp_path: Path, layout: str
+@pytest.mark.parametrize("name", ENGINES)
+def test_database_under_writes_is_restored_exactly(
+    app: DatabaseApp, name: str, layout: str
 ) -> None:
-    engine, path, words = LAYOUTS[layout]
-    bench, name = Bench(cluster, tmp_path), f"exact-{layout}"
+    engine, has_strays = ENGINES[name], layout == "project-folder"
+    if has_strays:
+        (app.directory / "data").mkdir()
+        (app.directory / "data/.gitkeep").touch()
+    app.deploy(engine, LAYOUTS[layout], **(engine.nested if has_strays else {}))
+    if has_strays:
+        app.ask(engine.ping)
+        app.inside(f"cd {engine.path}; mkdir exports; echo 1 >exports/a.csv")
 
-    def ask(text: str) -> list[str]:
-        return bench.inside(name, f"{engine.client} {quote(text)}").split()
+    check_copy_under_writes(app)
 
-    engine.import_image(cluster, HOST)
-    try:
-        bench.create(name, path, *words)
-        ask(engine.fill)
-        content = ask(engine.content)
-        writer = f"while {engine.client} {quote(engine.write)}; do sleep 0.05; done"
-        bench.docker("exec", "-d", *bench.containers(name), "sh", "-c", writer)
-        before = eventually(lambda: int(ask(engine.counters)[0]), lambda count: count > 0)
+    if has_strays:
+        assert app.inside(f"cd {engine.path}; cat .gitkeep exports/a.csv") == "1"
 
-        saved = await bench.back_up(name)
-        after = int(ask(engine.counters)[0])
-        await bench.restore(saved, name)
 
-        first, second = map(int, ask(engine.counters))
-        assert saved.doubts == ()
-        assert before < after
-        assert before <= first == second <= after
-        assert ask(engine.content) == content != []
-    finally:
-        bench.clean_up()
-        cluster.run(HOST, "rmi", images.POSTGRES, images.MARIADB, images.REDIS)
+@pytest.mark.parametrize("name", ENGINES)
+def test_damaged_backup_fails_its_restore_test(app: DatabaseApp, name: str) -> None:
+    app.deploy(engine := ENGINES[name])
+    app.ask(engine.fill)
+    app.back_up()
+    assert "passed" in app.test_restore()
+
+    app.damage_backup()
+
+    assert re.search(f"failed: .*{engine.error}", app.test_restore(status=1))
+
+
+def test_redis_that_sends_no_file_is_restored_exactly(app: DatabaseApp) -> None:
+    app.deploy(engines.REDIS, command=["redis-server", "--rename-command", "SYNC", ""])
+    check_copy_under_writes(app)
+
+
+def test_redis_with_its_own_file_name_keeps_a_users_copy(app: DatabaseApp) -> None:
+    app.deploy(engines.REDIS, command="redis-server --dbfilename shop.rdb")
+    app.inside("redis-cli -e SAVE; cp /data/shop.rdb /data/monday.rdb")
+
+    check_copy_under_writes(app)
+
+    assert app.inside("ls /data").split() == ["monday.rdb", "shop.rdb"]
+
+
+def test_database_deep_in_its_volume_is_dumped(app: DatabaseApp) -> None:
+    variables = {"POSTGRES_HOST_AUTH_METHOD": "trust", "PGDATA": f"{PGDATA}/a/b/c/d/e"}
+    app.deploy(engines.POSTGRES, environment=variables)
+
+    check_copy_under_writes(app)
+
+    assert " dump " in app.back_up()
+    assert "PostgreSQL started, with tables: 3" in app.test_restore()
+
+
+def test_copy_of_a_database_in_another_volume_of_its_server_is_saved_as_files(
+    app: DatabaseApp,
+) -> None:
+    app.deploy(engines.POSTGRES, "", volumes=["data:/copies"])
+    app.ask(engines.POSTGRES.fill)
+    app.inside("pg_basebackup -U postgres --checkpoint=fast --no-sync -D /copies/monday")
+
+    assert re.search(r"_data m1 [^_]* files ", app.back_up())
+
+
+def test_postgres_view_calls_the_same_function_after_a_restore(app: DatabaseApp) -> None:
+    app.deploy(engines.POSTGRES)
+    app.ask(
+        "CREATE TABLE t AS SELECT ARRAY[7] AS a; CREATE VIEW v AS SELECT cardinality(a) FROM t;"
+        " CREATE FUNCTION public.cardinality(int[]) RETURNS int RETURN 99"
+    )
+    app.back_up()
+    app.restore()
+
+    assert app.ask("SELECT * FROM v") == ["1"]
+
+
+def test_postgres_database_that_accepts_no_connections_is_a_doubt(app: DatabaseApp) -> None:
+    app.deploy(engines.POSTGRES)
+    app.ask("CREATE DATABASE archive ALLOW_CONNECTIONS false")
+
+    assert "accept no connections: archive" in app.back_up(status=1)
+
+
+@pytest.mark.parametrize("name", ["mariadb", "mysql"])
+def test_float_that_changes_as_the_dump_begins_is_a_doubt(app: DatabaseApp, name: str) -> None:
+    app.deploy(engine := ENGINES[name])
+    app.ask(engine.fill + "; DROP TRIGGER IF EXISTS spoil")
+    dumper = "mariadb-dump" if name == "mariadb" else "mysqldump"
+
+    app.write_after(dumper, "--events", "INSERT INTO kept VALUES (0, 7654321)")
+    app.back_up()
+
+    app.write_after(dumper, "--events", "UPDATE kept SET f = 2345678 WHERE id = 1")
+    assert "a FLOAT of `shop`.`kept` changed" in app.back_up(status=1)
+
+
+def test_mysql_8_without_root_password_loads_into_9_and_runs_no_event(app: DatabaseApp) -> None:
+    engine = engines.MYSQL
+    variables = {**engine.service["environment"], "MYSQL_ROOT_PASSWORD": ""}
+    app.deploy(engine, environment=variables)
+    app.ask(engine.fill)
+    content = app.ask(engine.content)
+    # That setting is off only while a dump is loaded.
+    app.ask(
+        "CREATE EVENT e ON SCHEDULE EVERY 1 SECOND DO"
+        " UPDATE a SET n = 1 WHERE NOT @@automatic_sp_privileges"
+    )
+    slow_to_load = "SELECT 1 AS n FROM collations a, collations b LIMIT 40000"
+    app.inside(
+        "mysql -uroot information_schema"
+        f" -e 'CREATE DATABASE zoo; CREATE TABLE zoo.t {slow_to_load}'"
+    )
+    app.back_up()
+    images.import_mysql(app.cluster, HOST, images.MYSQL_9)
+    app.deploy(engine, environment=variables, image=images.MYSQL_9)
+
+    app.restore()
+
+    assert app.ask("SELECT LEFT(@@version, 1), n FROM a") == ["9", "0"]
+    assert app.ask(engine.content) == content
+    assert app.inside("mysql -uroot -Ne 'SELECT SUM(n) FROM zoo.t'") == "40000"
+
+
+def test_mariadb_keeps_the_empty_root_password_of_its_service(app: DatabaseApp) -> None:
+    app.deploy(engine := engines.MARIADB)
+    app.ask(engine.fill)
+    app.back_up()
+    app.deploy(
+        engine, environment={**engine.service["environment"], "MARIADB_ROOT_PASSWORD": ""}
+    )
+
+    app.restore()
+
+    app.ask(engine.ping)
+    assert app.inside("mariadb -uroot -Ne 'SELECT 1' 2>&1 || true") == "1"
+
+
+def test_accounts_are_a_doubt_if_an_unknown_root_has_changed_them(app: DatabaseApp) -> None:
+    engine = engines.MARIADB
+    variables = {**engine.service["environment"], "MARIADB_RANDOM_ROOT_PASSWORD": "1"}
+    app.deploy(engine, environment=variables)
+    app.ask(engine.fill)
+    assert "the dump has no accounts" in app.back_up()
+
+    scripts = "/docker-entrypoint-initdb.d"
+    app.inside(f"mkdir {scripts}; echo 'create user reader;' >{scripts}/users.sql")
+    assert f"{scripts}/users.sql" in app.back_up(status=1)
+
+
+def test_standalone_mongodb_is_exact_unless_it_is_written_to(app: DatabaseApp) -> None:
+    root = {"MONGO_INITDB_ROOT_USERNAME": "root", "MONGO_INITDB_ROOT_PASSWORD": "it's"}
+    app.deploy(engine := engines.MONGODB, command="mongod --quiet", environment=root)
+    app.ask(engine.fill)
+    content = app.ask(engine.content)
+    app.back_up()
+    app.restore()
+    assert app.ask(engine.content) == content
+
+    for write in ("db.new.insert_one({})", "db.a.insert_one({})", "db.z.drop()"):
+        app.write_after("mongodump", "--archive", write)
+        assert "written to during the dump" in app.back_up(status=1), write
