@@ -50,10 +50,7 @@ def app(scheduled: tuple[Cluster, Path], tmp_path: Path) -> Iterator[DatabaseApp
     yield app
     docker = app.cluster.hosts[HOST]["docker_host"]
     remove = [*app.cluster.shoal, "-H", docker, "rm", app.name, "--volumes", "--yes"]
-    # A busy disk can take longer to delete the container than one attempt waits.
-    eventually(
-        lambda: subprocess.run(remove, check=False).returncode, lambda status: not status, 180
-    )
+    subprocess.run(remove, check=False)  # on a busy disk it may keep a volume, until the end
 
 
 def check_copy_under_writes(app: DatabaseApp) -> None:

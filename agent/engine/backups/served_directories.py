@@ -43,10 +43,17 @@ def databases_in(
 ) -> list[DataDirectory]:
     """Return the databases of a mounted volume, without mere copies of those served."""
     served = list(served)
-    relative = (posixpath.relpath(s.path, mount.destination) for s in served)
-    within = (path for path in relative if path.partition("/")[0] != "..")
-    paths = (posixpath.normpath(f"/{mount.subpath}/{path}").lstrip("/") for path in within)
-    found = data_directories(files, paths)
+    kinds: dict[str, DumpFormat] = {}
+    for directory in served:
+        relative = posixpath.relpath(directory.path, mount.destination)
+        if relative.partition("/")[0] != "..":
+            path = posixpath.normpath(f"/{mount.subpath}/{relative}").lstrip("/")
+            kinds[path] = directory.format
+    if not (found := data_directories(files, kinds)):
+        unsaved = (path for path, kind in kinds.items() if kind is DumpFormat.REDIS)
+        return [
+            DataDirectory(DumpFormat.REDIS, p, is_alone=True, has_files=False) for p in unsaved
+        ]
     return [d for d in found if not _is_served_elsewhere(d.format, files, found, served)]
 
 
