@@ -3,7 +3,7 @@
 import asyncio
 import shutil
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -142,8 +142,7 @@ class VolumeArchiveHandlers:
                     " scale it to 0 or remove it, and wait until its task has stopped"
                 )
         for container in containers:
-            with suppress(NotFound):  # its task was reaped meanwhile
-                await self._engine.remove(container.id)
+            await self._engine.lifecycle.ensure_removed(container)
         if of_plugin is not None:
             plugins = self._engine.plugins.volumes
             await plugins.remove(of_plugin, users_of, force=False, if_claimed=True)

@@ -8,6 +8,7 @@ that coroutine.
 import asyncio
 import contextlib
 from collections.abc import Iterable
+from contextlib import suppress
 from datetime import timedelta
 
 import structlog
@@ -353,6 +354,15 @@ class Lifecycle(TaskOwner):
         """
         while not await self._try_to_remove(container, force=force, volumes=volumes):
             _log.debug("container was started during its removal", container=container.id)
+
+    async def ensure_removed(self, container: Container) -> None:
+        """Remove a stopped container, or wait for the removal that has begun."""
+        if container.state.status == "removing":
+            await container.lock.acquire()  # which that removal holds
+            container.lock.release()
+        if not container.removed:
+            with suppress(NotFound):  # another removal was waiting for the lock
+                await self.remove(container)
 
     async def _try_to_remove(self, container: Container, *, force: bool, volumes: bool) -> bool:
         """Try to remove the container; False if it restarted and needs another try."""

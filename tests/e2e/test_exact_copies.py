@@ -50,7 +50,7 @@ def app(scheduled: tuple[Cluster, Path], tmp_path: Path) -> Iterator[DatabaseApp
     yield app
     docker = app.cluster.hosts[HOST]["docker_host"]
     remove = [*app.cluster.shoal, "-H", docker, "rm", app.name, "--volumes", "--yes"]
-    subprocess.run(remove, check=False)  # on a busy disk it may keep a volume, until the end
+    subprocess.run(remove, check=True)
 
 
 def check_copy_under_writes(app: DatabaseApp) -> None:

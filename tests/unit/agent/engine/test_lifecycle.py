@@ -86,6 +86,16 @@ async def test_removal_continues_when_caller_is_cancelled(tmp_path: Path) -> Non
     assert not bench.container.directory.exists()
 
 
+async def test_ensure_removed_waits_for_a_slow_removal(tmp_path: Path) -> None:
+    bench = Bench(tmp_path)
+    async with bench.lifecycle, asyncio.TaskGroup() as group:
+        group.create_task(bench.lifecycle.remove(bench.container))
+        await bench.starter.asked.wait()
+        asyncio.get_running_loop().call_later(0.01, bench.starter.let.set)
+        await bench.lifecycle.ensure_removed(bench.container)
+        assert len(bench.registry) == 0
+
+
 async def test_failed_removal_can_be_retried(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.starter.let.set()
