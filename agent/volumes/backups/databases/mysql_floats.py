@@ -85,6 +85,12 @@ dump_then_ask() {
 
 # Passes on the later UPDATEs. The earlier ones are on descriptor 6.
 compare_updates() {
+    if ! command -v awk >/dev/null; then
+        pass_on
+        pass_on <&6 >/dev/null
+        warn "the image has no awk, so a FLOAT that changes as the dump begins may be rounded"
+        return
+    fi
     message=$(doubt "a FLOAT of %s changed just as the dump began, and may be rounded to six" \
         "digits: back it up again, or change the column to DOUBLE" 2>&1)
     LC_ALL=C awk -v message="$message" '
@@ -106,7 +112,6 @@ dump_exactly() {
     queries=$(float_queries)
     [ -n "$queries" ] || { "$dumper" --routines --events --triggers "$@"; return; }
     exec 5>&1
-    program awk >/dev/null
     { echo "$begin SELECT 'begun';"; ask_for_updates; } |
         { sql --quick --unbuffered || kill $$; } | {
         read -r _
