@@ -158,19 +158,19 @@ def build_parser(chosen: Container[str]) -> Parser:
 
 def main(argv: Sequence[str] | None = None) -> int:
     """Run one subcommand and return the exit status."""
-    words = list(sys.argv[1:] if argv is None else argv)
-    if words[2:] and words[0] in ("-H", "--context"):  # the docker CLI takes these first
-        words[:3] = words[2], *words[:2]
-    elif words[1:] and words[0].startswith(("-H", "--context=")) and words[0] != "-H":
-        words[:2] = words[1], words[0]
+    leading, words = _split_leading(list(sys.argv[1:] if argv is None else argv))
     if words[:1] == ["help"]:
         words = [*words[1:], "--help"]
     elif words == ["version"]:
         words = ["--version"]
+    elif words:
+        words[1:1] = leading
     chosen = next((word for word in words if not word.startswith("-")), "")
     parser = _load(chosen, is_own_process=argv is None)
     if not words:
         parser.exit(2, parser.format_help())
+    if leading and chosen in parser.commands:
+        parser.commands[chosen].check_option(leading[0])
     atexit.register(gc.freeze)  # skips a slow garbage collection at exit
     module = next((importlib.import_module(v.module) for v in VERBS if v.name == chosen), None)
     words = getattr(module, "with_implied_command", list)(words)
@@ -188,6 +188,14 @@ def main(argv: Sequence[str] | None = None) -> int:
             parser.error(f"unexpected argument after --: {theirs[0]}")
         arguments.command = [*arguments.command, *theirs]
     return _run(module.run, arguments)
+
+
+def _split_leading(words: list[str]) -> tuple[list[str], list[str]]:
+    """Split off `-H` and `--context` before the command, where the docker CLI takes them."""
+    end = 0
+    while words[end:] and words[end].startswith(("-H", "--context")):
+        end += 2 if words[end] in ("-H", "--context") else 1
+    return words[:end], words[end:]
 
 
 def _load(chosen: str, *, is_own_process: bool) -> Parser:

@@ -47,6 +47,12 @@ class Parser(argparse.ArgumentParser):
             command._reject(unknown)
         return arguments
 
+    def check_option(self, word: str) -> None:
+        """Refuse an option that it lacks, whose value would be taken for a subcommand."""
+        flag = word.partition("=")[0] if word.startswith("--") else word[:2]
+        if flag not in self._option_string_actions:
+            self._reject([flag])
+
     @override
     def format_help(self) -> str:
         text = self._grouped_help(self.groups) if self.groups else super().format_help()

@@ -14,13 +14,20 @@ from shoal.cli.apps.stored_settings import stored_settings
 from shoal.cli.apps.targets import service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_subcommands
 from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
 from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
 from shoal.model.errors import FailedPrecondition
 
 Action = Callable[[argparse.Namespace], int]
+
+
+def add_group(parser: argparse.ArgumentParser) -> Subcommands:
+    """Add the subcommands' place, and the options that may also come before them."""
+    add_app_argument(parser)
+    add_connection_arguments(parser)
+    return add_subcommands(parser)
 
 
 def add_command(

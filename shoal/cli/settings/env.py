@@ -16,13 +16,13 @@ from shoal.cli.client.command import run_with_client
 from shoal.cli.settings.changes import (
     add_change_arguments,
     add_command,
+    add_group,
     explain_failed,
     list_settings,
     send_change,
     services_text,
 )
 from shoal.cli.settings.value_input import input_name, read_input, read_value
-from shoal.cli.subcommands import add_subcommands
 from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.model.api.app_settings import SettingsList, VariablesChange
@@ -37,7 +37,7 @@ _TO_SERVICE = "also put them into this service's environment, even if it does no
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    commands = add_subcommands(parser)
+    commands = add_group(parser)
     setting = add_command(commands, "set", "store variables and restart what uses them", _set)
     setting.add_argument(
         "variables",

@@ -104,3 +104,34 @@ def test_wrong_command_line_gets_a_short_suggestion(shoal, line, expected):
 )
 def test_abbreviation_of_a_released_option_keeps_its_meaning(parser, short, full):
     assert parser.parse(short.split()) == parser.parse(full.split())
+
+
+def command_paths(parser, path=()):
+    yield path, parser
+    for name, command in parser.commands.items():
+        yield from command_paths(command, (*path, name))
+
+
+@pytest.mark.parametrize("flag", ["-H", "--context"])
+def test_connection_flag_of_a_command_is_also_taken_before_it(parser, flag):
+    taking = {p for p, one in command_paths(parser) if flag in one._option_string_actions}
+    groups = {path[:length] for path in taking for length in range(1, len(path))}
+    assert groups - taking == set()
+
+
+@pytest.mark.parametrize(
+    ("line", "status", "expected"),
+    [
+        ("-H ssh://a env ls --help", 0, "usage: shoal env ls"),
+        ("--context=a secret -a shop ls --help", 0, "usage: shoal secret ls"),
+        ("-H ssh://a -H ssh://b env ls --help", 0, "usage: shoal env ls"),
+        ("-H ssh://a version", 0, "shoal 0."),
+        ("-H ssh://a help env", 0, "usage: shoal env"),
+        ("-H ssh://a", 2, "usage: shoal COMMAND"),
+        ("-H ssh://a --context b ps", 2, "not allowed with argument -H"),
+        ("-H ssh://a sandbox ls", 2, "shoal sandbox: error: unrecognized option -H"),
+    ],
+)
+def test_connection_flags_may_come_first(shoal, line, status, expected):
+    ended, text = shoal(line)
+    assert (ended, expected in text) == (status, True), text
