@@ -5,9 +5,10 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.api.volume_backups import RestoreRequest, app_command
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.unfinished_restores import EmptyVolume, RestoreFailure, UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume
 
@@ -19,8 +20,8 @@ def _record(view: View, restore: AppRestore) -> UnfinishedRestore:
 
 
 def _storing(view: View, record: UnfinishedRestore) -> Iterator[Change]:
-    if (before := view.keyed(UnfinishedRestore, record.app)) != record:
-        yield Create(record) if before is None else Update(record)
+    if view.keyed(UnfinishedRestore, record.app) != record:
+        yield put(view, record)
 
 
 def _failed(record: UnfinishedRestore) -> tuple[EmptyVolume, ...]:

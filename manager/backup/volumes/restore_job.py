@@ -26,13 +26,13 @@ from manager.backup.volumes.restore_replication import asks_for_copies, is_label
 from manager.backup.volumes.restore_rights import check_unprivileged
 from manager.backup.volumes.restore_starts import missing_images
 from manager.backup.volumes.restore_targets import targets_of
-from manager.backup.volumes.selection import storing
 from manager.backup.volumes.status import record_of
 from manager.backup.volumes.volume_users import services_using
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
+from manager.store.keyed_changes import put
 from manager.view import is_stopped, primary_of
 from shoal.model.api.volume_backups import WAITING_STEP, BackupSource, RestoreState
 from shoal.model.changes import Change, Update
@@ -319,7 +319,7 @@ class RestoreJob:
         for volume, origin in origins.items():
             record = record_of(self._view, self._target(volume).key, now)
             record = replace(record, origin=origin, is_restored=True, ended_at=now)
-            yield storing(self._view, replace(record, error="", failures=0, is_paused=False))
+            yield put(self._view, replace(record, error="", failures=0, is_paused=False))
 
     async def _wait_for_services(self) -> None:
         if not (names := self._services(self._restore.volumes)):

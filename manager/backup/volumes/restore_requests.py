@@ -10,6 +10,7 @@ from manager.backup.volumes.restore_failures import cancelling, requesting
 from manager.backup.volumes.restore_holds import holds_of
 from manager.backup.volumes.restore_plan import Restoration, aftermath
 from manager.control.operations import Operations
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.volume_backups import (
@@ -19,7 +20,7 @@ from shoal.model.api.volume_backups import (
     app_command,
 )
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore
@@ -56,9 +57,7 @@ def start_restore(
     if (source := request.source) is not None:
         sealed = operations.sealer.seal(msgspec.json.encode(source.credentials), identity)
         restore = replace(restore, destination=source.destination, sealed=sealed)
-    before = view.keyed(AppRestore, app)
-    change = Update(replace(restore, guard=before.guard)) if before else Create(restore)
-    changes = (change, *requesting(view, restore, request))
+    changes = (put(view, restore), *requesting(view, restore, request))
     return Group(changes, "restore requested"), restore_status(restore)
 
 

@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.api.repositories import check_retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
 from shoal.model.volume_backups import (
@@ -42,7 +43,7 @@ def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Gro
         retention=selection.retention,
         round=1 + (before.round if before else max(served, default=0)),
     )
-    return Group((Update(schedule) if before else Create(schedule),), "volumes scheduled")
+    return Group((put(view, schedule),), "volumes scheduled")
 
 
 def check_selection(selection: VolumeSelection) -> None:
@@ -99,13 +100,8 @@ def request_backup(
         record = record_of(view, volume.key, now)
         fresh = request.fresh or (record.order is not None and record.order.fresh)
         record = replace(record, order=BackupOrder(at=now, fresh=fresh))
-        changes.append(storing(view, record))
+        changes.append(put(view, record))
     return Group(tuple(changes), "backup requested")
-
-
-def storing(view: View, record: VolumeBackupRecord) -> Change:
-    is_new = view.keyed(VolumeBackupRecord, record.id.partition("/")[2]) is None
-    return Create(record) if is_new else Update(record)
 
 
 def _named(app: str, volumes: list[AppVolume], texts: Sequence[str]) -> list[AppVolume]:
