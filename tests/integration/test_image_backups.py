@@ -22,6 +22,7 @@ from manager.backup.files import BackupFiles
 from manager.backup.guarded_storage import open_guarded
 from manager.backup.images.recovery import ImageRecovery
 from manager.backup.images.saving import ImageBackups
+from manager.backup.images.status import verification_of
 from manager.backup.images.verification import ImageVerifier
 from manager.backup.schedule import run_now, set_schedule
 from manager.backup.scheduled_backups import ScheduledBackups
@@ -369,3 +370,41 @@ async def test_damaged_repository_is_a_problem_until_it_is_replaced(tmp_path: Pa
         shutil.rmtree(folder)
         images = await cluster.back_up()
         assert (images.stored, images.error, cluster.problems()) == (1, "", [])
+
+
+@pytest.mark.release
+async def test_damage_is_a_problem_in_a_repository_of_only_definitions(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
+        await repositories.images().add_definition("shop", at(5), [], b"{}", {})
+        next(cluster.place.glob("apps/*/data/*/*")).unlink()
+        assert "did not pass its check" in (await cluster.back_up()).error
+        assert "did not pass its check" in cluster.problems()[0]
+
+
+@pytest.mark.release
+async def test_backup_is_not_overdue_while_another_job_has_the_repository(
+    tmp_path: Path,
+) -> None:
+    async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
+        await cluster.deploy(cluster.node.build(b"one"))
+        async with asyncio.TaskGroup() as group, repositories.images().lock:
+            backup = group.create_task(cluster.back_up())
+            await asyncio.sleep(1)
+            later = cluster.clock.now() + timedelta(minutes=100)
+            overdue = backup_status(cluster.memory, later).overdue
+        assert ((await backup).stored, overdue) == (1, "")
+
+
+@pytest.mark.release
+async def test_definitions_come_and_go_during_a_backup_and_its_check(tmp_path: Path) -> None:
+    async with running(tmp_path) as cluster, cluster.storages.open(None) as repositories:
+        await cluster.deploy(cluster.node.build(b"one"))
+        async with asyncio.TaskGroup() as group:
+            backup, repository = group.create_task(cluster.back_up()), repositories.images()
+            for _ in range(2):  # the second turn, with a prune, meets the check
+                async with repository.lock:
+                    earlier, _ = await repository.contents()
+                    await repository.add_definition("shop", at(5), [], b"{}", {})
+                    await repository.forget_definitions(earlier)
+        assert ((await backup).stored, cluster.problems()) == (1, [])
+        assert verification_of(cluster.memory).passes == 1

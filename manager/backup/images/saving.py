@@ -12,6 +12,7 @@ from manager.backup.images.nodes import NodeImages
 from manager.backup.images.status import (
     NeededImage,
     by_app,
+    image_backup_of,
     needed_images,
     owners_of,
     without_copy,
@@ -19,11 +20,12 @@ from manager.backup.images.status import (
 from manager.backup.volumes.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.backup.restic import Snapshot, is_installed
 from shoal.common.clock import Clock
 from shoal.model.backup import SCHEDULED
-from shoal.model.changes import Create, Group, Update
+from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, Conflict
 from shoal.model.image_backups import ImageBackup
 
@@ -56,13 +58,13 @@ class ImageBackups:
         self._unwritten: ImageBackup | None = None
 
     def seconds_until_retry(self) -> float | None:
-        record = self._record()
+        record = image_backup_of(self._memory)
         if not record.error:
             return None
         return (record.updated_at + _RETRY - self._clock.now()).total_seconds()
 
     async def store(self) -> bool:
-        result = self._record()
+        result = image_backup_of(self._memory)
         try:
             async with asyncio.timeout(LONGEST.total_seconds()):
                 for _ in range(_PASSES):
@@ -75,7 +77,7 @@ class ImageBackups:
             result = replace(result, error=f"the upload took over {hours} hours")
         if result.error:
             _log.warning("images not backed up", reason=result.error)
-        result, before = replace(result, busy_until=None), self._record()
+        result, before = replace(result, busy_until=None), image_backup_of(self._memory)
         if result.error or _content(result) != _content(before):
             self._unwritten = result
         with suppress(ClusterError):  # a full store must not prevent the cluster's backup
@@ -106,7 +108,7 @@ class ImageBackups:
 
     async def _stored(self, needed: Sequence[NeededImage]) -> ImageBackup:
         """Store what is missing, and return the new record."""
-        before, errors = self._record(), list[str]()
+        before, errors = image_backup_of(self._memory), list[str]()
         own, absent = await self._classified(needed, errors)
         # An image that no node has is from a registry, unless something says otherwise.
         wanted = {image.digest for image in (*own, *without_copy(self._memory, absent))}
@@ -115,11 +117,8 @@ class ImageBackups:
         source, lacks_restic = self._storages.scheduled(), bool(wanted) and not is_installed()
         if source is not None and (wanted or before.stored) and is_installed():
             try:
-                async with (
-                    self._storages.open(source) as repositories,
-                    (repository := repositories.images()).lock,
-                ):
-                    stored = await self._complete(repository, own, absent, errors)
+                async with self._storages.open(source) as repositories:
+                    stored = await self._in_turn(repositories.images(), own, absent, errors)
             except ClusterError as error:
                 errors.append(str(error))
             if not errors and (lost := owners_of(absent, wanted - stored)):
@@ -151,6 +150,19 @@ class ImageBackups:
             [image for image in needed if answers[image.digest] is None],
         )
 
+    async def _in_turn(
+        self,
+        repository: ImageRepository,
+        own: Sequence[NeededImage],
+        absent: Sequence[NeededImage],
+        errors: list[str],
+    ) -> set[str]:
+        """Wait for the backups of definitions, which may be uploading the same images."""
+        if repository.lock.locked():
+            await self._announce_delay()
+        async with repository.lock:
+            return await self._complete(repository, own, absent, errors)
+
     async def _complete(
         self,
         repository: ImageRepository,
@@ -162,10 +174,7 @@ class ImageBackups:
         snapshots = await repository.snapshots()
         apps = by_app(own)
         if missing := [app for app in apps if not _of_app(snapshots, app, apps[app])]:
-            with suppress(ClusterError):
-                await self._write(
-                    replace(self._record(), busy_until=self._clock.now() + LONGEST)
-                )
+            await self._announce_delay()
             for app in missing:
                 await self._add(repository, app, apps[app], errors)
             snapshots = await repository.snapshots()
@@ -192,15 +201,13 @@ class ImageBackups:
         else:
             _log.info("images backed up", app=app, images=len(names))
 
-    def _record(self) -> ImageBackup:
-        return self._memory.keyed(ImageBackup, SCHEDULED) or ImageBackup(
-            id=ImageBackup.id_for(SCHEDULED)
-        )
+    async def _announce_delay(self) -> None:
+        record, until = image_backup_of(self._memory), self._clock.now() + LONGEST
+        with suppress(ClusterError):
+            await self._write(replace(record, busy_until=until))
 
     async def _write(self, record: ImageBackup) -> None:
-        before = self._memory.keyed(ImageBackup, SCHEDULED)
-        record = replace(record, updated_at=self._clock.now())
-        change = Update(replace(record, guard=before.guard)) if before else Create(record)
+        change = put(self._memory, replace(record, updated_at=self._clock.now()))
         outcome = await self._commit.commit([Group((change,), "images backed up")])
         await self._memory.wait_for(outcome.revision)
         if outcome.conflicts:

@@ -78,6 +78,11 @@ def owners_of(images: Iterable[NeededImage], digests: Collection[str]) -> tuple[
     return tuple(sorted({image.owner for image in images if image.digest in digests}))
 
 
+def image_backup_of(view: View) -> ImageBackup:
+    """Return the record; it is stored only once there are images. Definitions need none."""
+    return view.keyed(ImageBackup, SCHEDULED) or ImageBackup(id=ImageBackup.id_for(SCHEDULED))
+
+
 def verification_of(view: View) -> ImageVerification | None:
     """Return the record of the checks, if it is about the schedule's place."""
     record, schedule = (
@@ -89,11 +94,10 @@ def verification_of(view: View) -> ImageVerification | None:
 
 
 def image_status(view: View) -> ImageBackupStatus | None:
-    """Return the result of the last scheduled backup; None if it had no such images."""
-    record = view.keyed(ImageBackup, SCHEDULED)
-    if record is None or view.keyed(BackupSchedule, SCHEDULED) is None:
+    """Return the result of the last scheduled backup; None without images or an error."""
+    if view.keyed(BackupSchedule, SCHEDULED) is None:
         return None
-    verification = verification_of(view)
+    record, verification = image_backup_of(view), verification_of(view)
     error = record.error or (verification.error if verification is not None else "")
     if not (record.stored or record.unsaved or error):
         return None
