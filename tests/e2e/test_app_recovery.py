@@ -11,6 +11,8 @@ import pytest
 from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.database_images import POSTGRES, import_postgres
+from tests.integration.s3_server import KEYS, s3_server
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]
@@ -122,3 +124,38 @@ def test_app_is_restored_into_another_cluster_and_after_its_removal(
     shoal(hosts, "m1", "rm", "shop", "--yes")
     shoal(hosts, "m1", "app", "restore", "shop", "--deploy", "--yes")
     check("m1")
+
+
+DATABASE = f"""name: shop
+services:
+  db:
+    image: {POSTGRES}
+    environment: {{POSTGRES_PASSWORD: hunter2}}
+    volumes: [db:/var/lib/postgresql/data]
+    healthcheck: {{test: pg_isready -h 127.0.0.1, interval: 1s, start_period: 60s}}
+  migrate:
+    image: {POSTGRES}
+    command: psql postgres://postgres:hunter2@db -c 'SQL'
+    restart: "no"
+    depends_on: {{db: {{condition: service_healthy}}}}
+volumes: {{db: {{}}}}
+"""
+
+
+def test_database_is_restored_from_s3_after_a_failed_migration(
+    hosts: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    import_postgres(hosts, "m1")
+    file, place = tmp_path / "compose.yaml", "s3://bucket/shoal"
+    migration = "create table if not exists runs (); insert into runs default values"
+    for sql, status in ((migration, 0), ("wrong", 1)):
+        file.write_text(DATABASE.replace("SQL", sql))
+        shoal(hosts, "m1", "deploy", "-f", str(file), status=status)
+    with s3_server(tmp_path, hosts.machine_address) as bucket:
+        monkeypatch.setenv("AWS_ENDPOINT_URL", bucket.endpoint)
+        monkeypatch.setenv("AWS_ACCESS_KEY_ID", KEYS.access_key)
+        monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", KEYS.secret_key)
+        shoal(hosts, "m1", "backup", "schedule", "@yearly", "--to", place, "--volumes")
+        shoal(hosts, "m2", "app", "restore", "shop", "--from", place, "--deploy", "--yes")
+    count = ("psql", "-U", "postgres", "-Atc", "select count(*) from runs")
+    assert shoal(hosts, "m2", "exec", "shop/db", "--", *count).strip() == "2"

@@ -15,6 +15,8 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.specs.service_specs import named, with_force_update
 from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
 from manager.apps.volumes.bind_volumes import admin_images, known_volumes
+from manager.apps.volumes.external_volumes import named_volumes
+from manager.backup.apps.lasting_release import lasting_release
 from manager.backup.volumes.coverage import volumes_of_app
 from manager.control.credentials import registry_auth_of
 from manager.control.lookup import visible_networks
@@ -27,9 +29,10 @@ from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.domains import AddedDomain
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.settings import secret_name
-from shoal.model.apps.versions import VersionState, app_of
+from shoal.model.apps.versions import app_of
 from shoal.model.errors import FailedPrecondition
 from shoal.model.objects import Config, Secret
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import Driver, PayloadSpec
 from shoal.model.spec.service import ServiceSpec
@@ -68,6 +71,7 @@ class DefinedVolume(Struct, frozen=True, kw_only=True):
     services: tuple[str, ...]
     is_anonymous: bool = False
     is_excluded: bool = False
+    is_replicated: bool = False
 
 
 class AppDefinition(Struct, frozen=True, kw_only=True):
@@ -128,10 +132,8 @@ def decoded(content: bytes, app: str) -> AppDefinition:
 def read_definition(view: View, sealer: Sealer, app: str) -> AppDefinition:
     """Return the definition of an app that has services."""
     history, settings = read_history(view, app), read_settings(view, sealer, app)
-    sources, last = SourceHistory(view, sealer, history), history.versions[-1]
-    # A first deploy may have written the database, and not yet what depends on it.
-    coming = last.services if last.state is VersionState.UNFINISHED else {}
-    specs = dict(sorted({**coming, **history.live}.items()))
+    sources, release = SourceHistory(view, sealer, history), lasting_release(history)
+    specs = dict(sorted(release.specs.items()))
     payloads = _Payloads(view, sealer, app, specs.values())
     payloads.add_current("secret", (secret_name(app, key) for key in settings.secret_names))
     projects, services = list[DeployedProject](), dict[str, DefinedService]()
@@ -142,7 +144,7 @@ def read_definition(view: View, sealer: Sealer, app: str) -> AppDefinition:
         without_ids = with_payload_ids(by_name, dict.fromkeys(payload_ids(spec), ""))
         service = DefinedService(
             spec=with_force_update(without_ids, 0),
-            depends_on=last.depends_on.get(name, {}),
+            depends_on=release.depends_on.get(name, {}),
             project=projects.index(source.project),
             applied=source.applied,
             secrets=payloads.other_contents("secret", spec),
@@ -166,7 +168,7 @@ def read_definition(view: View, sealer: Sealer, app: str) -> AppDefinition:
         ),
         secrets=payloads.named("secret"),
         configs=payloads.named("config"),
-        volumes=_volumes(view, app),
+        volumes=_volumes(view, app, specs),
         binds=known_volumes(view, app),
         admin_images=admin_images(view, app),
     )
@@ -185,7 +187,12 @@ def _with_records(view: View, sealer: Sealer, service: DefinedService) -> Define
     )
 
 
-def _volumes(view: View, app: str) -> tuple[DefinedVolume, ...]:
+def _volumes(
+    view: View, app: str, specs: Mapping[str, ServiceSpec]
+) -> tuple[DefinedVolume, ...]:
+    """Return the app's volumes, except those that only a spec outside `specs` uses."""
+    live = {name for one in view.services_of_app(app) for name in named_volumes(one.spec)}
+    unused = live.difference(*map(named_volumes, specs.values()))
     return tuple(
         DefinedVolume(
             name=volume.name,
@@ -194,8 +201,10 @@ def _volumes(view: View, app: str) -> tuple[DefinedVolume, ...]:
             services=volume.services,
             is_anonymous=volume.name != volume.volume,
             is_excluded=volume.is_excluded,
+            is_replicated=view.keyed(ReplicatedVolume, volume.volume) is not None,
         )
         for volume in volumes_of_app(view, app)
+        if volume.name not in unused and not specs.keys().isdisjoint(volume.services)
     )
 
 

@@ -26,7 +26,9 @@ from shoal.model.changes import Create
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service
+from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.volume_backups import AppRestore, RestoredVolume
+from shoal.model.volumes.copies_label import labelled_volumes
 from shoal.model.volumes.locations import AnonymousVolumes
 
 
@@ -116,6 +118,13 @@ def _omissions(
         outcome = f"keeps its data on {target.hostname}" if target.node_id else "starts empty"
         why = "is excluded from backups" if volume.is_excluded else "is not restored"
         yield f"volume {name} {why}, and {outcome}"
+    labelled = {name for spec in definition.specs for name in labelled_volumes(spec)}
+    for name in sorted({volume.name for volume in needed if volume.is_replicated} - labelled):
+        if draft.keyed(ReplicatedVolume, name) is None:
+            yield (
+                f"volume {name} was replicated, and gets only one copy: run"
+                f" `shoal volume replicate {name}` afterwards"
+            )
     for data in uncovered_data(draft, draft.services_of_app(definition.app)):
         yield f"{data.mount} of {data.service} is in no backup: bring its data yourself"
 
