@@ -30,6 +30,7 @@ from shoal.model.errors import NotFound, Unimplemented
 from shoal.model.formats.wording import utc_text
 from shoal.model.recreation import (
     RECREATED,
+    LaterApps,
     LostDataRequest,
     LostDataRestore,
     Origin,
@@ -138,6 +139,17 @@ class RecreationHandlers:
             "started after the restore",
         )
         return call.empty()
+
+    @handles(shoal_routes.RECREATION_LATER_APPS)
+    async def later_apps(self, call: Call) -> web.StreamResponse:
+        await self._backend.read(call)
+        record = self._record()
+        if self._storages.scheduled() is None:
+            return call.json(LaterApps())
+        async with self._storages.open(None) as repositories:
+            definitions, _ = await repositories.images().contents()
+        apps = recreation_steps.later_apps(self._memory, record, definitions)
+        return call.json(LaterApps(apps=apps))
 
     async def _write(self, decide: Callable[[], Iterable[Change]], reason: str) -> None:
         await self._operations.writer.write(lambda: (Group(tuple(decide()), reason), None))

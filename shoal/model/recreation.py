@@ -5,6 +5,7 @@
     POST /shoal/v1/recreation                    Origin; once the hosts have joined
     POST /shoal/v1/recreation/restore            LostDataRequest -> LostDataRestore
     POST /shoal/v1/recreation/start              StartRequest
+    GET  /shoal/v1/recreation/later-apps         LaterApps
 
 The first route is a host's, and none of an earlier version: it cannot be taken for a restore.
 """
@@ -72,6 +73,12 @@ class StartRequest(FullJSON, frozen=True, kw_only=True):
     """Start the held services, except those of the apps that still get images or data."""
 
     except_apps: tuple[str, ...] = ()
+
+
+class LaterApps(FullJSON, frozen=True, kw_only=True):
+    """The apps that only the place has: they were deployed after the cluster's backup."""
+
+    apps: tuple[str, ...] = ()
 
 
 class RecreatedService(FullJSON, frozen=True, kw_only=True):

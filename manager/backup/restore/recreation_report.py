@@ -169,9 +169,11 @@ def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[st
         yield "There is no backup schedule: set one with `shoal backup schedule`."
     elif paused_place(view) is not None:
         place = schedule.spec.destination.location
-        is_split = place.startswith("/") and len(managers_in(view)) > 1
-        advice = " It must be one directory that all managers share, not a copy on each."
-        yield f"After the take-over, backups go to {place}.{advice * is_split}"
+        if place.startswith("/") and len(managers_in(view)) > 1:
+            yield (
+                f"Before the take-over, make sure that {place} is one directory that all"
+                " managers share, not a copy on each."
+            )
 
 
 def _about_hosts(view: View, record: Recreation) -> Iterator[str]:

@@ -15,6 +15,7 @@ from manager.backup.volumes.restore_plan import Restoration, plan_restore
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
+from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import RestoreRequest, app_command
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.versions import app_of
@@ -65,6 +66,18 @@ def awaited_volumes(view: View) -> list[AppVolume]:
     lost = [v for v in all_volumes(view) if is_old(v.node_id) and not v.is_excluded]
     by_place = {(v.volume, v.node_id): v for v in sorted(lost, key=has_backup)}
     return sorted(by_place.values(), key=lambda volume: volume.key)
+
+
+def later_apps(
+    view: View, record: Recreation, definitions: Sequence[Snapshot]
+) -> tuple[str, ...]:
+    """Return the apps that the cluster lacks, because they were deployed after its backup."""
+    later = {
+        snapshot.tags.get("app", "")
+        for snapshot in definitions
+        if record.backup_taken_at < snapshot.time <= (record.at or snapshot.time)
+    }
+    return tuple(sorted(app for app in later if app and not view.services_of_app(app)))
 
 
 def plan_lost_data(

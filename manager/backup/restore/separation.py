@@ -10,11 +10,11 @@ from msgspec.structs import replace
 
 from manager.backup.restore import anonymous_volumes
 from manager.backup.restore.old_nodes import old_id, old_name
-from manager.backup.volumes.coverage import all_volumes
+from manager.backup.volumes.coverage import all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
-from manager.view import View, is_stopped
+from manager.view import View, adopted_volumes, is_stopped
 from shoal.model.alerts import Alert
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_temporary
@@ -31,6 +31,7 @@ from shoal.model.public_addresses import NodeAddresses
 from shoal.model.recreation import RECREATED, Recreation
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.states import TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
@@ -58,6 +59,7 @@ def steps(backup: View, record: Recreation) -> tuple[Step, ...]:
     return (
         lambda view: _claim_unclaimed(view, now),
         _release_excluded,
+        _forget_unawaited,
         _detach_data,
         lambda view: anonymous_volumes.claim_missing(view, {}, now),
         _end_runs,
@@ -121,6 +123,19 @@ def _release_excluded(view: View) -> Iterator[Change]:
     return (Delete(c) for c in view.all_keyed(VolumeClaim) if c.volume in excluded)
 
 
+def _forget_unawaited(view: View) -> Iterator[Change]:
+    """These anonymous volumes would become outdated copies on a node that never returns."""
+    for service in view.services():
+        if (record := view.keyed(AnonymousVolumes, service.id)) is None:
+            continue
+        names = {
+            path: name
+            for path, name in record.names.items()
+            if adopted_volumes(view, service) and not is_anonymous_excluded(service.spec, path)
+        }
+        yield Update(replace(record, names=names)) if names else Delete(record)
+
+
 def _detach_data(view: View) -> Iterator[Change]:
     places: list[VolumeClaim | AnonymousVolumes] = [
         *view.all_keyed(VolumeClaim),
@@ -142,14 +157,15 @@ def _detached(rule: PathRule) -> PathRule:
 
 
 def _end_runs(view: View) -> Iterator[Change]:
-    """Drop one-off tasks, and the runs of cron jobs that would go on or spread to new nodes."""
+    """Drop one-off tasks, and the runs of scheduled jobs, lest they go on on new nodes."""
     for service in view.services():
         tasks = view.tasks_of_service(service.id)
         if is_one_off(service.spec.labels):
             yield from map(Delete, tasks)
             yield Delete(service)
-        elif job_schedule(service.spec) and (
-            service.spec.mode.global_job is not None
+        elif (schedule := job_schedule(service.spec)) and (
+            schedule != AT_UPDATES
+            or service.spec.mode.global_job is not None
             or any(
                 task.wanted and task.status.state is not TaskState.COMPLETE for task in tasks
             )

@@ -26,7 +26,7 @@ from manager.backup.volumes.restore_replication import asks_for_copies, is_label
 from manager.backup.volumes.restore_rights import check_unprivileged
 from manager.backup.volumes.restore_starts import missing_images
 from manager.backup.volumes.restore_targets import targets_of
-from manager.backup.volumes.status import record_of
+from manager.backup.volumes.status import knowing_of, record_of
 from manager.backup.volumes.volume_users import services_using
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.volume_advice import is_lost
@@ -318,6 +318,7 @@ class RestoreJob:
         now = self._tools.clock.now()
         for volume, origin in origins.items():
             record = record_of(self._view, self._target(volume).key, now)
+            record = knowing_of(self._view, record, self._restore, volume)
             record = replace(record, origin=origin, is_restored=True, ended_at=now)
             yield put(self._view, replace(record, error="", failures=0, is_paused=False))
 

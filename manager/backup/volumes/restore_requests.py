@@ -110,4 +110,5 @@ def restore_status(restore: AppRestore) -> RestoreStatus:
         steps=restore.steps,
         error=restore.error,
         undo=restore.undo,
+        has_replaced_data=not restore.pending,
     )

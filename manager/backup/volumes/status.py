@@ -27,7 +27,9 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.formats.wording import utc_text
 from shoal.model.volume_backups import (
+    AppRestore,
     FinishedBackup,
+    RestoredVolume,
     VolumeBackupRecord,
     VolumeSchedule,
 )
@@ -96,6 +98,23 @@ def last_backup(view: View, volume: AppVolume) -> FinishedBackup | None:
         return None
     is_there = record.last.storage == storage_name(cluster.spec.destination)
     return record.last if is_there else None
+
+
+def knowing_of(
+    view: View, record: VolumeBackupRecord, restore: AppRestore, volume: RestoredVolume
+) -> VolumeBackupRecord:
+    """Return the record with a restored backup that the old cluster wrote after its own."""
+    place = paused_place(view)
+    is_own = restore.from_app == restore.app and volume.repository == volume.name
+    if place is None or not is_own or restore.destination is not None:
+        return record
+    storage, last = storage_name(place), record.last
+    if last and last.storage == storage and volume.taken_at <= (record.ended_at or last.at):
+        return record
+    last = FinishedBackup(
+        at=volume.taken_at, storage=storage, method=volume.method, size=volume.size
+    )
+    return replace(record, last=last)
 
 
 def is_requested(schedule: Schedule, record: VolumeBackupRecord) -> bool:

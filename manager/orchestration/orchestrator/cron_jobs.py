@@ -13,7 +13,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
+from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.view import View, awaits_take_over, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, job_schedule
@@ -21,8 +21,8 @@ from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import JobStatus, Service, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState, UpdateState
-from shoal.model.take_over import PENDING, UNTIL_TAKE_OVER, PendingTakeOver
+from shoal.model.states import UpdateState
+from shoal.model.take_over import UNTIL_TAKE_OVER
 from shoal.model.validate.spec_errors import invalid
 
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
@@ -96,8 +96,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     schedule = job_schedule(service.spec) if service is not None else ""
     if service is None or not schedule:
         return NOTHING
-    if has_run_of_old_cluster(view, service):
-        return _drop_run(TaskMaker(view, service, now, ids))
     if _is_under_way(view, service) or is_stopped(view, service):
         return NOTHING
     if schedule == AT_UPDATES:
@@ -116,27 +114,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     status = _status("runs as scheduled", now)
     changed = replace(service, job_status=begun, update_status=status, updated_at=now)
     return Decision(groups=(Group((Update(changed),), reason=f"{schedule} is due"),))
-
-
-def has_run_of_old_cluster(view: View, service: Service) -> bool:
-    """Whether a cron job's last run is from the backup that this cluster was created from."""
-    pending = view.keyed(PendingTakeOver, PENDING)
-    if pending is None or job_schedule(service.spec) in ("", AT_UPDATES):
-        return False
-    began = (service.job_status or JobStatus()).last_execution
-    return began is not None and began <= max(pending.created_at, pending.backup_taken_at)
-
-
-def _drop_run(make: TaskMaker) -> Decision:
-    """Make it a job that has not run yet, so that no slot or new node repeats the run."""
-    service, reason = make.service, "the run was the old cluster's"
-    groups = tuple(
-        Group((make.remove(task, reason),), reason)
-        for task in make.view.tasks_of_service(service.id)
-        if task.wanted and task.status.state is not TaskState.COMPLETE
-    )
-    unrun = replace(service, job_status=JobStatus(iteration=(iteration_of(service) or 0) + 1))
-    return Decision(groups=groups or (Group((Update(unrun),), reason),))
 
 
 def _is_under_way(view: View, service: Service) -> bool:

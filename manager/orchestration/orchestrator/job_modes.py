@@ -8,7 +8,6 @@ an earlier iteration are removed. Called when the service, its tasks or a node c
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from manager.orchestration.orchestrator.cron_jobs import has_run_of_old_cluster
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
@@ -37,8 +36,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     status = service.job_status
     if job_schedule(service.spec) and status is not None and status.last_execution is None:
         return NOTHING  # `cron_jobs` starts the first run
-    if has_run_of_old_cluster(view, service):
-        return NOTHING  # `cron_jobs` drops it
     make = TaskMaker(view, service, now, ids)
     iteration = iteration_of(service)
     tasks = view.tasks_of_service(service.id)

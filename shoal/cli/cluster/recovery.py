@@ -20,11 +20,13 @@ from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import Progress
 from shoal.model.api.replicated_volumes import ReplicateRequest
-from shoal.model.api.volume_backups import RestoreState, RestoreStatus
+from shoal.model.api.volume_backups import RestoreState, RestoreStatus, app_command
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
 from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.ingress.api import IngressStatus
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.recreation import (
+    LaterApps,
     LostDataRequest,
     LostDataRestore,
     Origin,
@@ -120,7 +122,7 @@ class Recovery:
         path = shoal_routes.APP_RESTORE_STATUS.path(app=app)
         while status.state is RestoreState.RUNNING:
             self._show(app, "Restoring", status.steps[-1] if status.steps else "its volumes")
-            if not any(step.startswith("Starting ") for step in status.steps):
+            if not status.has_replaced_data:
                 swapped_at = monotonic()
             elif app in self._held and monotonic() - swapped_at > _HEAD_START_SECONDS:
                 await self._start(app)
@@ -153,7 +155,7 @@ class Recovery:
             else:
                 has_crashed = any(service.has_crashed for service in status.services)
                 is_over = now - late_at >= (_STUCK_SECONDS if has_crashed else _STEADY_SECONDS)
-            for app in sorted({service.app or service.name for service in status.services}):
+            for app in sorted(_apps_of(status)):
                 own = ", ".join(s.name for s in late if app == (s.app or s.name))
                 if not own:
                     self._show(app, "Running", done=True)
@@ -171,12 +173,17 @@ class Recovery:
             *status.obstacles,
             *(f"Service {s.name} does not run: {s.reason or 'it has no task'}" for s in late),
         ]
-        apps = {service.app or service.name for service in status.services}
-        running = sorted(apps - {s.app or s.name for s in late} - {*status.awaited_data})
+        failing = {*status.awaited_data, *(s.app or s.name for s in late)}
+        running = sorted(_apps_of(status) - failing)
         print(f"Its state is that of the backup of {utc_text(status.backup_taken_at)}.")
         print(printable(f"Running: {', '.join(running) or 'nothing'}"))
         _print_list("Not working yet", obstacles)
-        remarks = [*_about_dns(await self._ingress()), *self._remarks, *status.remarks]
+        remarks = [
+            *await self._about_later_apps(),
+            *_about_dns(await self._ingress()),
+            *self._remarks,
+            *status.remarks,
+        ]
         _print_list("Left to do", remarks)
         await self._offer_take_over(is_complete=not obstacles, takes_over=takes_over)
         if obstacles:
@@ -186,6 +193,18 @@ class Recovery:
                 " is missing"
             )
         return 0
+
+    async def _about_later_apps(self) -> list[str]:
+        path = shoal_routes.RECREATION_LATER_APPS.path()
+        try:
+            later = await patiently(lambda: self._client.get(path, LaterApps))
+        except ClusterError as error:
+            return [f"Check for apps that were first deployed after this backup: {error}"]
+        return [
+            f"App {app} was first deployed after this backup, and has backups of its own. To"
+            f" bring it back: `{app_command('restore', app, ('--deploy',))}`."
+            for app in later.apps
+        ]
 
     async def _ingress(self) -> IngressStatus:
         path, deadline = shoal_routes.INGRESS_STATUS.path(), monotonic() + _ADDRESS_SECONDS
@@ -211,6 +230,11 @@ class Recovery:
         else:
             why = "It has not taken over, because not all apps run. " if takes_over else ""
             print(f"{why}Once the old cluster is gone for good, run `{TAKE_OVER_COMMAND}`.")
+
+
+def _apps_of(status: RecreationStatus) -> set[str]:
+    """A service outside of apps counts as one, unless it is Shoal's own."""
+    return {service.app or service.name for service in status.services} - {PROXY_SERVICE}
 
 
 def _about_dns(ingress: IngressStatus) -> Iterator[str]:

@@ -268,6 +268,9 @@ RECREATION_STATUS = Route("GET", "/shoal/v1/recreation", ADMIN, stream=True, fea
 RECREATION_CONTINUE = Route("POST", "/shoal/v1/recreation", ADMIN, feature="backups")
 RECREATION_RESTORE = Route("POST", "/shoal/v1/recreation/restore", ADMIN, feature="backups")
 RECREATION_START = Route("POST", "/shoal/v1/recreation/start", ADMIN, feature="backups")
+RECREATION_LATER_APPS = Route(
+    "GET", "/shoal/v1/recreation/later-apps", ADMIN, stream=True, feature="backups"
+)
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 
 # Scheduled backups of volumes, and restoring an app

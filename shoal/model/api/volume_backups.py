@@ -260,6 +260,7 @@ class RestoreStatus(FullJSON, frozen=True, kw_only=True):
     Attributes:
         steps: a sentence for each step so far; the list only grows.
         undo: the ID of the backup that holds the replaced data, if there was any.
+        has_replaced_data: all volumes have the backup's data, so their services can start.
     """
 
     id: str
@@ -269,6 +270,7 @@ class RestoreStatus(FullJSON, frozen=True, kw_only=True):
     steps: tuple[str, ...] = ()
     error: str = ""
     undo: str = ""
+    has_replaced_data: bool = False
 
 
 def is_same_volume(text: str, app: str, name: str) -> bool:

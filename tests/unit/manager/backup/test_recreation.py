@@ -5,13 +5,20 @@ from msgspec.structs import replace
 
 from manager.backup.restore import separation
 from manager.backup.restore.recreation_report import recreation_status
-from manager.backup.restore.recreation_steps import giving_labels, plan_lost_data, starting
+from manager.backup.restore.recreation_steps import (
+    giving_labels,
+    later_apps,
+    plan_lost_data,
+    starting,
+)
 from manager.backup.volumes.catalog import Saved
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.tables import Tables
 from manager.view import is_stopped
+from shoal.common.backup.restic import Snapshot
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
+from shoal.model.backup import SCHEDULED, BackupSchedule, Destination, ScheduleSpec
 from shoal.model.changes import Decision, Group
 from shoal.model.container import Mount
 from shoal.model.mesh import MeshMember
@@ -298,3 +305,41 @@ def test_replicated_volume_is_restored_plain_and_then_replicated():
     (claim,) = view.all_keyed(VolumeClaim)
     view.put(replace(claim, node_id="new0", hostname="a"))
     assert status(view).to_replicate == ("rows",)
+
+
+@pytest.mark.parametrize("more", [{"labels": {BACKUP_EXCLUDE: "true"}}, {"replicas": 2}])
+def test_anonymous_volume_that_is_not_awaited_is_forgotten(more):
+    """Otherwise it becomes an outdated copy on a node that nobody can return to."""
+    db, names = service(**more), {"/db": "0123"}
+    kept = AnonymousVolumes(id="anonymous-volumes/db", node_id="n1", hostname="h", names=names)
+    view = recreated(db, make_task("t1", db), kept)
+    assert placed(view) == {"db"}
+    assert not view.all_keyed(AnonymousVolumes)
+
+
+def test_cron_run_between_two_of_its_tasks_does_not_go_on():
+    mode = ServiceMode(replicated_job=ReplicatedJob(max_concurrent=1, total_completions=2))
+    cron = service("cron", mode=mode, labels={JOB_SCHEDULE: "@hourly"})
+    cron = replace(cron, job_status=JobStatus(last_execution=at(0)))
+    view = tables(make_cluster(), cron)
+    for step in separation.steps(view, separation.record_of("mark", at(0), None, NOW)):
+        apply(view, step(view))
+    assert view.service("cron").job_status.last_execution is None
+
+
+@pytest.mark.parametrize("place", ["/backups", "s3://backups"])
+def test_paused_schedule_leaves_nothing_to_do(place):
+    spec = ScheduleSpec(cron="@daily", destination=Destination(location=place), keep=3)
+    identity = BackupSchedule.id_for(SCHEDULED)
+    view = recreated(BackupSchedule(id=identity, spec=spec, sealed=b"", due_at=NOW))
+    assert not [remark for remark in status(view).remarks if place in remark]
+
+
+def test_app_that_only_the_place_has_is_named_if_it_is_younger_than_the_backup():
+    definitions = [
+        Snapshot(id=app, time=at(seconds), tags={"app": app})
+        for app, seconds in (("removed", -9), ("shop", 1), ("blog", 1), ("wiki", 9))
+    ]
+    for up_to, apps in ((None, ("blog", "wiki")), (at(5), ("blog",))):
+        view = recreated(service("web"), up_to=up_to)
+        assert later_apps(view, record(view), definitions) == apps

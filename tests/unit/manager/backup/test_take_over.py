@@ -16,6 +16,7 @@ from manager.backup.backups import Backups
 from manager.backup.schedule import set_schedule, taking_over
 from manager.backup.scheduled_backups import ScheduledBackups
 from manager.backup.status import backup_status
+from manager.backup.volumes.restore_requests import restore_status
 from manager.backup.volumes.status import backup_status as volume_status
 from manager.store.commit import Commit
 from shoal.cli.backup.volume_status import check_volumes
@@ -112,6 +113,20 @@ async def test_pause_is_one_problem_and_backups_continue_after_it(apps) -> None:
     await apps.settle()
     assert (cluster.repository.contents, apps.states()) == (["old", "new"], {"shop_data": "ok"})
     assert await take_over.describe_paused(cluster) == []
+
+
+@simulated
+async def test_restored_backup_counts_although_the_store_is_older(apps) -> None:
+    cluster = await Recreated.of(apps)
+    (record,) = apps.memory.all_keyed(VolumeBackupRecord)
+    await apps.manager.write(Update(replace(record, last=None, ended_at=None, origin=None)))
+    restore = await cluster.restore()
+    assert restore_status(restore).has_replaced_data
+    (volume,) = volume_status(apps.memory, apps.now()).volumes
+    assert volume.last_at == restore.volumes[0].taken_at
+    await apps.call(apps.handlers.test_restore, RestoreTestRequest())
+    await asyncio.sleep(60)
+    assert apps.disks.tests
 
 
 @simulated

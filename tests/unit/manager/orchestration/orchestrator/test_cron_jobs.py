@@ -189,23 +189,6 @@ def test_runs_missed_before_the_take_over_are_skipped() -> None:
     assert runs(there) == [140]
 
 
-@pytest.mark.parametrize("is_task_kept", [True, False])
-def test_run_of_the_old_cluster_is_not_repeated(is_task_kept: bool) -> None:
-    there = world("*/20 * * * *")
-    there.decide()
-    there.wait(60 * 20)
-    for _ in range(3):
-        there.decide()
-    (task,) = there.tables.tasks()
-    if not is_task_kept:
-        there.drop(task.id)
-    identity = pause(there)
-    there.settle(timedelta(minutes=1))
-    there.drop(identity)
-    there.settle(timedelta(minutes=1))
-    assert runs(there) == []
-
-
 def test_forced_update_runs_a_paused_job() -> None:
     there = world("*/20 * * * *")
     pause(there)
