@@ -12,17 +12,18 @@ from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import written_host_paths
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_holds import HELD
+from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import AppVersion, VersionState, app_of
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.constraints import matches, parse_all
 from shoal.model.defaults import job_schedule
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import ServiceID
 from shoal.model.image_backups import ImageRecoveryFailure
-from shoal.model.objects import Service
+from shoal.model.objects import Service, Task
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.recreation import RecreatedService, Recreation, RecreationStatus
 from shoal.model.replication.records import COPIES, ReplicatedVolume
@@ -58,7 +59,11 @@ def recreation_status(
         to_replicate=tuple(plain if replicates else ()),
         services=tuple(_services(view, record, gone)),
         obstacles=tuple(_obstacles(view, record, gone)),
-        remarks=(*_about_data(view, record, plain), *_about_hosts(view, record)),
+        remarks=(
+            *_about_deploys(view, record),
+            *_about_data(view, record, plain),
+            *_about_hosts(view, record),
+        ),
     )
 
 
@@ -88,6 +93,7 @@ def _services(
         elif blocked is not None and blocked.status.state <= TaskState.PENDING:
             reason = blocked.status.err
             is_stuck |= not reason.startswith((HELD, "waits for task"))
+            reason = _lacked_data(view, blocked) or reason
         elif witnesses := tasks.given_up or crashed or tasks.retried or tasks.coming:
             reason = trouble_of(witnesses[-1])
             is_stuck |= (app or spec.name) in without_image
@@ -99,6 +105,21 @@ def _services(
             has_crashed=bool(crashed),
             reason=reason,
         )
+
+
+def _lacked_data(view: View, task: Task) -> str:
+    """The scheduler's message would advise bringing back a node of the old cluster."""
+    name = task.service_spec.name
+    lacked = [volume.name for volume in awaited_volumes(view) if name in volume.services]
+    if not lacked or not task.status.err.startswith("waits for volume"):
+        return ""
+    hosts = VolumeHosts(view)
+    if not (required := hosts.required(task, spreads=False)):
+        return ""
+    return (
+        f"it waits for the data of {', '.join(lacked)}. As a last resort, start it without that"
+        f" data: `{hosts.advice(task, required).abandon}`"
+    )
 
 
 def _unmet_constraint(view: View, service: Service) -> str:
@@ -152,6 +173,18 @@ def _without_second_copy(view: View, record: Recreation) -> list[str]:
         for name in record.replicated
         if name in restored and view.keyed(ReplicatedVolume, name) is None
     ]
+
+
+def _about_deploys(view: View, record: Recreation) -> Iterator[str]:
+    versions = sorted(view.all_keyed(AppVersion), key=lambda each: (each.app, each.number))
+    for app, last in {version.app: version for version in versions}.items():
+        is_cut = last.state is VersionState.UNFINISHED and last.created_at < record.created_at
+        if is_cut and view.services_of_app(app):
+            yield (
+                f"The backup was taken before the deploy of {app} version {last.number} had"
+                " finished, and no canary is kept. Deploy it again, or if the app does not"
+                f" work, run `shoal rollback {app}`."
+            )
 
 
 def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[str]:

@@ -115,6 +115,7 @@ class Recovery:
                 self._display.note(f"Restored volume {text}")
         except ClusterError as error:
             self._errors[app].append(f"the restore of its volumes failed: {error}")
+            self._display.note(printable(f"The restore of {app} has failed: {error}"))
         await self._start(app)
 
     async def _follow(self, status: RestoreStatus) -> None:

@@ -18,6 +18,7 @@ from manager.view import is_stopped
 from shoal.common.backup.restic import Snapshot
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination, ScheduleSpec
 from shoal.model.changes import Decision, Group
 from shoal.model.container import Mount
@@ -343,3 +344,24 @@ def test_app_that_only_the_place_has_is_named_if_it_is_younger_than_the_backup()
     for up_to, apps in ((None, ("blog", "wiki")), (at(5), ("blog",))):
         view = recreated(service("web"), up_to=up_to)
         assert later_apps(view, record(view), definitions) == apps
+
+
+def test_deploy_that_the_backup_has_interrupted_is_named_until_the_next():
+    def version(number, created_at):
+        identity, state = AppVersion.id_for(f"shop/{number}"), VersionState.UNFINISHED
+        fields = {"app": "shop", "number": number, "source": "", "state": state}
+        return AppVersion(id=identity, created_at=created_at, **fields)
+
+    view = recreated(service("web"), version(2, at(0)))
+    assert "`shoal rollback shop`" in status(view).remarks[0]
+    view.put(version(3, at(4000)))
+    assert "rollback" not in "".join(status(view).remarks)
+
+
+def test_service_without_its_data_is_not_told_to_wait_for_the_old_node():
+    view = with_database()
+    assert placed(view) == set()
+    (waiting,) = status(view).services
+    assert waiting.is_stuck
+    assert "node back" not in waiting.reason
+    assert f"{ABANDON_VOLUMES}=old-host-n1 db`" in waiting.reason
