@@ -9,6 +9,7 @@ from manager.backup.take_over import PAUSED, paused_place
 from manager.view import View
 from shoal.model.backup import SCHEDULED, BackupSchedule, BackupStatus, LastBackup
 from shoal.model.image_backups import ImageBackup
+from shoal.model.take_over import TakenOver
 
 GRACE = timedelta(minutes=5)
 """Grace period before a due backup is reported as overdue."""
@@ -31,7 +32,9 @@ def overdue(view: View, now: datetime) -> str:
         due = due_at(view, schedule)
         images = (view.keyed(ImageBackup, SCHEDULED), verification_of(view))
         busy_until = [each.busy_until for each in images if each and each.busy_until]
-        if not schedule.error and now < max([due, *busy_until]) + GRACE:
+        taken = view.keyed(TakenOver, SCHEDULED)  # nothing was owed during the pause
+        began = (schedule.created_at, *([taken.created_at] if taken else []))
+        if not schedule.error and now < max([due, *began, *busy_until]) + GRACE:
             return ""
         why = schedule.error or "the leader has not taken it"
         return f"the backup of {due:%Y-%m-%d %H:%M} UTC is overdue: {why}"

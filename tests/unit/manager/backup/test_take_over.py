@@ -27,7 +27,7 @@ from shoal.common.backup.file_names import file_name
 from shoal.common.random_values import SystemIds
 from shoal.model.api.schedule_changes import ScheduleChange
 from shoal.model.api.volume_backups import BackupSource, RestoreTestRequest
-from shoal.model.backup import Destination
+from shoal.model.backup import SCHEDULED, Destination, LastBackup
 from shoal.model.changes import Create, Update
 from shoal.model.errors import FailedPrecondition
 from shoal.model.take_over import PENDING, TAKE_OVER_COMMAND, PendingTakeOver
@@ -113,6 +113,27 @@ async def test_pause_is_one_problem_and_backups_continue_after_it(apps) -> None:
     await apps.settle()
     assert (cluster.repository.contents, apps.states()) == (["old", "new"], {"shop_data": "ok"})
     assert await take_over.describe_paused(cluster) == []
+
+
+async def long_after_its_new_ca(apps) -> Recreated:
+    cluster, identity = await Recreated.of(apps), LastBackup.id_for(SCHEDULED)
+    await apps.manager.write(Create(LastBackup(id=identity, root_ca="the old cluster's")))
+    await asyncio.sleep(HOUR)
+    return cluster
+
+
+@simulated
+async def test_first_backup_after_the_take_over_is_not_overdue(apps) -> None:
+    await take_over.take_over(await long_after_its_new_ca(apps))
+    status = backup_status(apps.memory, apps.now())
+    assert (status.is_due, status.overdue) == (True, "")
+
+
+@simulated
+async def test_first_backup_to_another_place_is_not_overdue(apps) -> None:
+    await (await long_after_its_new_ca(apps)).point_at("/elsewhere")
+    status = backup_status(apps.memory, apps.now())
+    assert (status.is_due, status.overdue) == (True, "")
 
 
 @simulated
