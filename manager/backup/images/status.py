@@ -4,13 +4,14 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import paused_place
 from manager.view import View
 from shoal.model.apps.names import built_image_name
 from shoal.model.apps.project_binds import is_data_image, is_uploaded
-from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.apps.versions import AppVersion, VersionState, app_of, short_name
 from shoal.model.backup import SCHEDULED, BackupSchedule, ImageBackupStatus
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.image_reference import parse_reference
@@ -18,6 +19,7 @@ from shoal.model.image_backups import ImageBackup
 from shoal.model.image_verification import ImageVerification
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import UpdateState
 
 
 class NeededImage(Struct, frozen=True, kw_only=True):
@@ -26,7 +28,8 @@ class NeededImage(Struct, frozen=True, kw_only=True):
     Attributes:
         app: empty for a service that belongs to none.
         owner: the app, or else the service, for messages.
-        is_from_deploy: its name shows that `shoal deploy` has built or uploaded it.
+        is_from_deploy: its name shows that `shoal deploy` has built or uploaded it. False if
+            only a rollback needs it, because it is no error if that one is gone.
     """
 
     name: str
@@ -37,13 +40,30 @@ class NeededImage(Struct, frozen=True, kw_only=True):
 
 
 def needed_images(view: View) -> list[NeededImage]:
-    """Return the images of all services, and of the last version of their apps."""
+    """Return the images of all services, and of the last version of their apps.
+
+    A change that has not finished may still fail, so it also needs those of its rollback.
+    """
     specs = [service.spec for service in view.services()]
+    earlier = [
+        service.previous_spec
+        for service in view.services()
+        if service.previous_spec is not None and service.update_status is not None
+        if service.update_status.state is UpdateState.UPDATING
+    ]
     for app in {app_of(spec.labels) for spec in specs} - {""}:
-        versions = view.all_keyed(AppVersion, app)
-        if (last := max(versions, key=lambda each: each.number, default=None)) is not None:
-            specs += last.services.values()
-    found = {(image.owner, image.digest): image for spec in specs for image in images_of(spec)}
+        versions = sorted(view.all_keyed(AppVersion, app), key=lambda each: -each.number)
+        specs += versions[0].services.values() if versions else ()
+        if versions and versions[0].state is VersionState.UNFINISHED:
+            deployed = (
+                v.services.values() for v in versions if v.state is VersionState.DEPLOYED
+            )
+            earlier += next(deployed, ())
+    images = (
+        *(replace(i, is_from_deploy=False) for spec in earlier for i in images_of(spec)),
+        *(image for spec in specs for image in images_of(spec)),
+    )
+    found = {(image.owner, image.digest): image for image in images}
     return [found[key] for key in sorted(found)]
 
 

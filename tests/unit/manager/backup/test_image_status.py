@@ -3,19 +3,22 @@
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from manager.backup.images.second_tries import second_tries
-from manager.backup.images.status import needed_images
+from manager.backup.images.status import needed_images, without_copy
 from manager.backup.restore.report import notes
 from manager.backup.restore.volumes import lost_disk
 from manager.backup.status import overdue
 from manager.backup.volumes.image_repository import notes_in_use
+from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination, HostState, ScheduleSpec
 from shoal.model.image_backups import ImageBackup
+from shoal.model.objects import UpdateStatus
 from shoal.model.spec.task import RestartPolicy
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.states import TaskState
+from shoal.model.states import TaskState, UpdateState
 from shoal.model.volume_backups import VolumeBackupRecord, VolumeOrigin
 from shoal.model.volumes.locations import VolumeClaim
 from tests.builders import at, make_cluster, make_service, make_spec, make_task, tables
@@ -47,6 +50,29 @@ def test_only_images_with_a_digest_are_needed() -> None:
         service("a", "a-web"), service("b", f"b-web@{ONE}"), service("c", f"C!@{ONE}")
     )
     assert [(i.app, i.is_from_deploy) for i in needed_images(view)] == [("b", True)]
+
+
+@pytest.mark.parametrize("state", [UpdateState.UPDATING, UpdateState.COMPLETED])
+def test_image_of_a_rollback_is_needed_during_an_update(state) -> None:
+    old, new = service("b", f"b-web@{ONE}"), service("b", f"b-web@{TWO}")
+    status = UpdateStatus(state=state, started_at=at(0))
+    view = tables(replace(new, previous_spec=old.spec, update_status=status))
+    expected = [ONE, TWO] if state is UpdateState.UPDATING else [TWO]
+    assert [image.digest for image in needed_images(view)] == expected
+    assert [image.digest for image in without_copy(view, needed_images(view))] == [TWO]
+
+
+@pytest.mark.parametrize("state", [VersionState.UNFINISHED, VersionState.DEPLOYED])
+def test_image_of_a_rollback_is_needed_until_the_deploy_has_finished(state) -> None:
+    old, new = service("b", f"b-web@{ONE}"), service("b", f"b-web@{TWO}")
+    first = AppVersion(
+        id=AppVersion.id_for("b/1"), app="b", number=1, source="", services={"b_web": old.spec}
+    )
+    last = replace(
+        first, id=AppVersion.id_for("b/2"), number=2, state=state, services={"b_web": new.spec}
+    )
+    expected = [ONE, TWO] if state is VersionState.UNFINISHED else [TWO]
+    assert [image.digest for image in needed_images(tables(new, first, last))] == expected
 
 
 def test_restore_names_fetched_and_missing_images() -> None:
