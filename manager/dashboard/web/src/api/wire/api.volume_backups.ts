@@ -73,6 +73,7 @@ export interface RestoreStatus {
   Steps: string[];
   Error: string;
   Undo: string;
+  HasReplacedData: boolean;
 }
 
 export interface VolumeBackupStatus {
