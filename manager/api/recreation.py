@@ -149,7 +149,8 @@ class RecreationHandlers:
         async with self._storages.open(None) as repositories:
             definitions, _ = await repositories.images().contents()
         apps = recreation_steps.later_apps(self._memory, record, definitions)
-        return call.json(LaterApps(apps=apps))
+        changed = recreation_steps.changed_apps(self._memory, record, definitions)
+        return call.json(LaterApps(apps=apps, changed=changed))
 
     async def _write(self, decide: Callable[[], Iterable[Change]], reason: str) -> None:
         await self._operations.writer.write(lambda: (Group(tuple(decide()), reason), None))

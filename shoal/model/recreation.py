@@ -76,9 +76,10 @@ class StartRequest(FullJSON, frozen=True, kw_only=True):
 
 
 class LaterApps(FullJSON, frozen=True, kw_only=True):
-    """The apps that only the place has: they were deployed after the cluster's backup."""
+    """The apps that were first deployed after the cluster's backup, and those `changed`."""
 
     apps: tuple[str, ...] = ()
+    changed: tuple[str, ...] = ()
 
 
 class RecreatedService(FullJSON, frozen=True, kw_only=True):

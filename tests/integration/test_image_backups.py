@@ -92,7 +92,8 @@ class Node:
         return web.Response(body=self.blobs[request.match_info["digest"]])
 
     async def load(self, request: web.Request) -> web.Response:
-        await asyncio.wait_for(self.loads_together.wait(), 60)
+        async with asyncio.timeout(60):
+            await self.loads_together.wait()
         with tarfile.open(fileobj=io.BytesIO(await request.content.read())) as archive:
             for member in archive:
                 if member.name.startswith("blobs/"):

@@ -80,6 +80,16 @@ def later_apps(
     return tuple(sorted(app for app in later if app and not view.services_of_app(app)))
 
 
+def changed_apps(
+    view: View, record: Recreation, definitions: Sequence[Snapshot]
+) -> tuple[str, ...]:
+    """Return the apps whose volumes may have the data of a later release than they run."""
+    start, end = record.backup_taken_at, min(record.at or record.created_at, record.created_at)
+    known = {s.tags.get("app", "") for s in definitions if s.time <= start}
+    changed = {s.tags.get("app", "") for s in definitions if start < s.time <= end}
+    return tuple(sorted(app for app in known & changed if app and view.services_of_app(app)))
+
+
 def plan_lost_data(
     view: View, record: Recreation, app: str, saved: Sequence[Saved]
 ) -> Restoration:

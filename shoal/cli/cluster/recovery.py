@@ -200,11 +200,18 @@ class Recovery:
         try:
             later = await patiently(lambda: self._client.get(path, LaterApps))
         except ClusterError as error:
-            return [f"Check for apps that were first deployed after this backup: {error}"]
-        return [
+            return [f"Check for apps that were deployed after this backup: {error}"]
+        absent = [
             f"App {app} was first deployed after this backup, and has backups of its own. To"
             f" bring it back: `{app_command('restore', app, ('--deploy',))}`."
             for app in later.apps
+        ]
+        return absent + [
+            f"App {app} was changed after this backup, so its data may be newer than its"
+            " release and settings. Deploy it again. Without its project, before the take-over:"
+            f" `shoal rm {app} --volumes`, which deletes what it has written here, and"
+            f" `{app_command('restore', app, ('--deploy',))}`."
+            for app in later.changed
         ]
 
     async def _ingress(self) -> IngressStatus:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from manager.backup.restore import separation
 from manager.backup.restore.recreation_report import recreation_status
 from manager.backup.restore.recreation_steps import (
+    changed_apps,
     giving_labels,
     later_apps,
     plan_lost_data,
@@ -344,6 +345,22 @@ def test_app_that_only_the_place_has_is_named_if_it_is_younger_than_the_backup()
     for up_to, apps in ((None, ("blog", "wiki")), (at(5), ("blog",))):
         view = recreated(service("web"), up_to=up_to)
         assert later_apps(view, record(view), definitions) == apps
+
+
+@pytest.mark.parametrize(
+    ("times", "up_to", "apps"),
+    [
+        ((-9, 9), None, ("shop",)),
+        ((-9, 9), at(5), ()),
+        ((-9, -5), None, ()),
+        ((9,), None, ()),  # the schedule got --volumes after the cluster's backup
+        ((-9, 4000), None, ()),  # this cluster has stored it
+    ],
+)
+def test_app_that_was_changed_after_the_backup_is_named(times, up_to, apps):
+    definitions = [Snapshot(id="", time=at(time), tags={"app": "shop"}) for time in times]
+    view = recreated(service("web"), up_to=up_to)
+    assert changed_apps(view, record(view), definitions) == apps
 
 
 def test_deploy_that_the_backup_has_interrupted_is_named_until_the_next():
