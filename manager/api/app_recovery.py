@@ -1,7 +1,6 @@
 """Restoring an app that the cluster lacks: HTTP handlers over `manager.backup.apps`."""
 
 from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from aiohttp import web
@@ -10,23 +9,21 @@ from msgspec import Struct
 from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
+from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.commands.deployer import Deployer
 from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup.apps.recovery import AppRecovery, volume_request
 from manager.backup.images.nodes import NodeImages
 from manager.backup.schedule import check_destination
-from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_plan import check_request
 from manager.backup.volumes.selection import check_app_name
-from manager.backup.volumes.storages import Storages
 from manager.images.transfer import ImageTransfer
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.app_recovery import RecoveryRequest
-from shoal.model.api.volume_backups import BackupSource
 from shoal.model.capabilities import Capability
 from shoal.model.errors import PermissionDenied, Unimplemented
 
@@ -38,18 +35,11 @@ class RecoveryHandlers:
         self._backend = backend
         self._operations = operations = backend.operations
         self._ask = partial(agent_http.get, backend.agents)
-        self._storages = Storages(operations.memory, operations.sealer, self._open)
+        self._storages = storages_of(backend)
         self.deployer = Deployer(operations, backend.clock, self._ask)
         self.nodes: NodeImages | None = None
         if backend.image_hosts is not None:
             self.nodes = ImageTransfer(backend.image_hosts, backend.agents)
-
-    def _open(
-        self, source: BackupSource, mark: str
-    ) -> AbstractAsyncContextManager[Repositories]:
-        if self._backend.backups is None:
-            raise Unimplemented("this manager has no access to backups")
-        return self._backend.backups.open_volumes(source, mark)
 
     @handles(shoal_routes.APP_RECOVERY_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:

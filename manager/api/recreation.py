@@ -2,31 +2,29 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from contextlib import AbstractAsyncContextManager
 
 from aiohttp import web
 from msgspec.structs import replace
 
 from manager.api.backend import Backend
+from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.restore import recreation_steps
 from manager.backup.restore.new_source import reading_from
 from manager.backup.restore.recreation_report import recreation_status
 from manager.backup.schedule import check_destination
-from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_plan import check_request
 from manager.backup.volumes.restore_requests import restore_status, start_restore
 from manager.backup.volumes.selection import check_app_name
-from manager.backup.volumes.storages import Storages
 from manager.images.hosts import ImageHosts
 from manager.images.transfer import ImageTransfer
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.volume_backups import BackupSource, RestoreRequest
+from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.changes import Change, Group
-from shoal.model.errors import NotFound, Unimplemented
+from shoal.model.errors import NotFound
 from shoal.model.formats.wording import utc_text
 from shoal.model.recreation import (
     RECREATED,
@@ -49,17 +47,10 @@ class RecreationHandlers:
         self._operations = backend.operations
         self._memory = backend.operations.memory
         self._now = backend.clock.now
-        self._storages = Storages(self._memory, self._operations.sealer, self._open)
+        self._storages = storages_of(backend)
         # The port is only for nodes that download a copy.
         hosts = ImageHosts(self._memory, backend.agents, port=0)
         self._images = ImageTransfer(hosts, backend.agents)
-
-    def _open(
-        self, source: BackupSource, mark: str
-    ) -> AbstractAsyncContextManager[Repositories]:
-        if self._backend.backups is None:
-            raise Unimplemented("this manager has no access to backups")
-        return self._backend.backups.open_volumes(source, mark)
 
     def _record(self) -> Recreation:
         if (record := self._memory.keyed(Recreation, RECREATED)) is None:

@@ -1,7 +1,6 @@
 """Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
 
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
 from functools import partial
 
 from aiohttp import web
@@ -9,6 +8,7 @@ from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
+from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_nodes
 from manager.backup import take_over
@@ -23,9 +23,7 @@ from manager.backup.volumes import (
 )
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
-from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.status import backup_status
-from manager.backup.volumes.storages import Storages
 from manager.capabilities import has_capability
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, caller_sees
@@ -40,7 +38,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
-from shoal.model.errors import FailedPrecondition, PermissionDenied, Unimplemented
+from shoal.model.errors import FailedPrecondition, PermissionDenied
 from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
@@ -52,14 +50,7 @@ class VolumeBackupHandlers:
         self._operations = backend.operations
         self._memory = backend.operations.memory
         self._now = backend.clock.now
-        self._storages = Storages(self._memory, self._operations.sealer, self._open)
-
-    def _open(
-        self, source: BackupSource, mark: str
-    ) -> AbstractAsyncContextManager[Repositories]:
-        if self._backend.backups is None:
-            raise Unimplemented("this manager has no access to backups")
-        return self._backend.backups.open_volumes(source, mark)
+        self._storages = storages_of(backend)
 
     @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
