@@ -46,7 +46,7 @@ OTHERS = {
         "backup/apps/intent.py:fitted",
         "backup/restore/new_source.py:reading_from",
         "backup/restore/recreation_steps.py:giving_labels",
-        "backup/restore/takeover.py:end_past_drains",
+        "backup/restore/node_records.py:end_past_drains",
         "backup/returning_managers.py:_promote_if_worker",
         "backup/schedule.py:retime",
         "control/cluster.py:update",

@@ -10,7 +10,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.backup.restore.takeover import States
+from manager.backup.restore.node_records import States
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.view import View

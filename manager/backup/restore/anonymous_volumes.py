@@ -7,7 +7,7 @@ a successor with empty volumes.
 from collections.abc import Iterator
 from datetime import datetime
 
-from manager.backup.restore.takeover import States
+from manager.backup.restore.node_records import States
 from manager.backup.restore.volumes import lost_disk
 from manager.backup.volumes.coverage import is_anonymous_excluded
 from manager.orchestration.orchestrator.slots import name_of

@@ -4,7 +4,7 @@ from collections.abc import Container, Iterator
 
 from msgspec.structs import replace
 
-from manager.backup.restore.takeover import States
+from manager.backup.restore.node_records import States
 from manager.orchestration.orchestrator.slots import by_slot, slot_key_of
 from manager.replicas import effective_replicas
 from manager.view import View

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from manager.backup.images.status import needed_images, owners_of, stored_digests, without_copy
 from manager.backup.restore import anonymous_volumes
-from manager.backup.restore.takeover import States
+from manager.backup.restore.node_records import States
 from manager.backup.restore.volumes import lost_disk
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
 from manager.view import View, has_mesh, is_returning

@@ -15,9 +15,9 @@ from manager.backup.restore import (
     anonymous_volumes,
     conflicts,
     mesh_members,
+    node_records,
     report,
     separation,
-    takeover,
     volumes,
 )
 from manager.backup.restore.new_authorities import with_new_authorities
@@ -79,7 +79,7 @@ class Restored(Struct, frozen=True):
 
 def steps(
     backup: View,
-    states: takeover.States,
+    states: node_records.States,
     survivors: Container[NodeID],
     me: NodeID,
     info: ManagerInfo,
@@ -89,10 +89,10 @@ def steps(
     """Return the steps that turn the backup into the new cluster, in order."""
     known = {task.id for task in backup.tasks() if task.node_id is not None}
     return (
-        lambda view: takeover.add_new_nodes(view, states, now),
-        lambda view: takeover.become_only_manager(view, me, info, incarnation, now),
-        lambda view: takeover.mark_returning(view, survivors),
-        lambda view: takeover.mark_ready(view, states),
+        lambda view: node_records.add_new_nodes(view, states, now),
+        lambda view: node_records.become_only_manager(view, me, info, incarnation, now),
+        lambda view: node_records.mark_returning(view, survivors),
+        lambda view: node_records.mark_ready(view, states),
         lambda view: adoption.forget_past_tasks(view, states),
         lambda view: adoption.adopt_tasks(view, states, now),
         lambda view: conflicts.free_slots_and_addresses(view, states, known),
@@ -103,7 +103,7 @@ def steps(
         lambda view: anonymous_volumes.claim_missing(view, states, now),
         lambda view: volumes.record_marks(view, states, now),
         lambda view: volumes.correct_volume_reports(view, states),
-        lambda view: takeover.end_past_drains(view, known),
+        lambda view: node_records.end_past_drains(view, known),
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
         lambda view: map(Delete, view.all_keyed(VolumeRequest)),
         waivers.grant,
@@ -152,14 +152,14 @@ class Restorer(Struct, frozen=True):
             survey = await choice.survey_as(present.node_id)
         me, now = survey.identity.node_id, self.clock.now()
         states = {me: own, **survey.states}
-        incarnation = takeover.next_incarnation(snapshot.cluster, states, now)
+        incarnation = node_records.next_incarnation(snapshot.cluster, states, now)
         info = await self._new_member(snapshot, authorities, me, incarnation)
         await write_records(self.kv, snapshot.records)
         reports = (
             Record(describe_key(node), encode(state.report)) for node, state in states.items()
         )
         await write_records(self.kv, reports)
-        survivors = takeover.surviving_managers(backup, states, survey.certified) - {me}
+        survivors = node_records.surviving_managers(backup, states, survey.certified) - {me}
         running = {node: survey.addresses[node] for node in survey.states}
         peers = mesh_members.current_peers(membership, running | {me: self.config.address})
         view = await self._apply(
@@ -195,7 +195,7 @@ class Restorer(Struct, frozen=True):
             self.clock.now(),
             Sealer(snapshot.header.data_key),
         )
-        incarnation = takeover.next_incarnation(snapshot.cluster, {me: own}, now)
+        incarnation = node_records.next_incarnation(snapshot.cluster, {me: own}, now)
         cluster = replace(
             with_new_authorities(snapshot.cluster, sealer, now),
             incarnation=incarnation,

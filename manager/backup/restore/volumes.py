@@ -5,7 +5,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.backup.restore.takeover import States
+from manager.backup.restore.node_records import States
 from manager.orchestration.scheduler.outdated_copies import (
     left_behind,
     outdated_copies,

@@ -3,7 +3,7 @@
 import random
 from collections.abc import Iterable, Mapping, Sequence
 
-from manager.backup.restore import takeover
+from manager.backup.restore import node_records
 from manager.backup.restore.restorer import Step, steps
 from manager.backup.snapshot import Record, write_records
 from manager.membership.force_new_cluster import new_incarnation
@@ -39,7 +39,7 @@ async def take_over(
     assert cluster is not None
     all_steps: Iterable[Step] = (lambda view: new_incarnation(view, me, info, now).changes,)
     if states is not None:
-        incarnation = takeover.next_incarnation(cluster, states, now)
+        incarnation = node_records.next_incarnation(cluster, states, now)
         all_steps = steps(view, states, (), me, info, incarnation, now)
     commit = Commit(kv, view, SeededIds(rng.getrandbits(64)))
     for step in all_steps:

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.restore.node_records import next_incarnation, surviving_managers
 from manager.backup.restore.report import notes
 from manager.backup.restore.restorer import steps
-from manager.backup.restore.takeover import next_incarnation, surviving_managers
 from manager.backup.restore.volumes import lost_disk
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.orchestrator import job_modes, replicated_mode, rolling_update
