@@ -9,7 +9,13 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressHost, IngressStatus, RouteStatus
-from shoal.model.recreation import LostDataRestore, Origin, RecreatedService, RecreationStatus
+from shoal.model.recreation import (
+    LaterApps,
+    LostDataRestore,
+    Origin,
+    RecreatedService,
+    RecreationStatus,
+)
 from shoal.model.take_over import TakeOverStatus
 from tests.builders import START
 from tests.simulation.virtual_time import run_virtually
@@ -35,8 +41,11 @@ class Manager:
     async def get(self, _path, kind):
         if kind is RestoreStatus:
             state = RestoreState.DONE if self.is_started else RestoreState.RUNNING
-            steps = ("Starting shop_web",)
-            return RestoreStatus(id="r", app="shop", state=state, started_at=START, steps=steps)
+            return RestoreStatus(
+                id="r", app="shop", state=state, started_at=START, has_replaced_data=True
+            )
+        if kind is LaterApps:
+            return LaterApps(apps=("blog",), changed=("shop",))
         if kind is IngressStatus:
             host = IngressHost(name="a", address="", state="", public_addresses=("192.0.2.1",))
             route = RouteStatus(url="https://shop.example.com/", service="shop_web", tasks=1)
@@ -76,6 +85,13 @@ def test_recovery_names_the_dns_records_and_asks_to_take_over(answer, monkeypatc
     said = capsys.readouterr().out
     assert "shop.example.com to 192.0.2.1" in said
     assert manager.has_taken_over == (answer == "y") == ("cluster take-over" not in said)
+
+
+def test_recovery_names_the_apps_with_later_backups(capsys):
+    recover(Manager(), takes_over=True)
+    output = capsys.readouterr().out
+    assert "App blog was first deployed after this backup" in output
+    assert "App shop was changed after this backup" in output
 
 
 def test_crash_loop_fails_the_command_and_prevents_the_take_over():
