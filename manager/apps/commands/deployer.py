@@ -63,6 +63,7 @@ from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.settings import without_values
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.apps.warnings import warning_notices, warnings_in, warnings_last
 from shoal.model.changes import Create, Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
@@ -223,7 +224,11 @@ class Deployer:
         details = (*plan.details, *canaries)
         binds = intent.binds.details if isinstance(intent, Deploy) else ()
         notices = (*intent.app.notices, *binds, *plan.notices, *details)
-        return Plan(changes=changes, notices=notices, risks=plan.risks), target.app
+        notices = warnings_last((*notices, *warning_notices(plan.warnings)))
+        shown = Plan(
+            changes=changes, notices=notices, warnings=warnings_in(notices), risks=plan.risks
+        )
+        return shown, target.app
 
     def follow(self, app: str) -> Follower:
         """Return a follower of the app's newest rollout."""
@@ -296,7 +301,7 @@ class Deployer:
             for step in plan.objects
             if step.changes
         )
-        notices = (*plan.notices, *(risk.warning for risk in plan.risks))
+        notices = plan.notices_of_rollout
         app, number = plan.version.app, plan.version.number
         follower = Follower(self._operations, self._ask_agent, app, number, notices, lines)
         follower.has_work = bool(plan.services)

@@ -43,7 +43,7 @@ class ScaleWatch:
 
     async def run(self, send: Send) -> None:
         """Send the plan's notices, progress events, and the verdict."""
-        for notice in (*self._plan.notices, *(risk.warning for risk in self._plan.risks)):
+        for notice in self._plan.notices_of_rollout:
             await send(DeployEvent(notice=notice))
         lines, steps = ProgressLines(send), self._plan.services
         with self._memory.woken_by(Service, Task) as changed:

@@ -81,6 +81,7 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
         services: by their keys in the document, in dependency order.
         volume_keys: the keys of the top-level volumes, by their names in the cluster.
         notices: messages for the user about differences from Docker Compose.
+        warnings: they become `DeployPlan.warnings`.
     """
 
     name: str
@@ -91,6 +92,7 @@ class AppSpec(msgspec.Struct, frozen=True, kw_only=True):
     external_volumes: frozenset[str] = frozenset()
     volume_keys: Mapping[str, str] = msgspec.field(default_factory=dict)
     notices: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 def in_order(

@@ -136,6 +136,7 @@ class Pipeline:
             version_changes=(*changes, *plan.version_changes),
             all_changes=(*changes, *plan.all_changes),
             notices=(*plan.notices, *notices, *stops, *copies),
+            warnings=(*target.intent.app.warnings, *plan.warnings),
             risks=deploy_risks(view, target, plan.services),
         )
 

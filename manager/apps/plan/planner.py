@@ -62,6 +62,7 @@ from shoal.model.apps.versions import (
     app_of,
     short_name,
 )
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.autoscaling.settings import SCALE_KEY
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import is_job, job_schedule, mode_of
@@ -139,6 +140,8 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
         extended_networks: the networks that get an additional subnet.
         notices: notices from planning, in addition to those from the Compose file.
         details: notices that only a dry run shows.
+        warnings: what the user should act on, without the word "warning". Every deploy and dry
+            run prints them last. Unlike `risks`, they need no confirmation.
         placement_changes: the part of `version_changes` that the scheduler reads.
         held: the services whose canaries wait for `shoal promote`.
     """
@@ -152,9 +155,16 @@ class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     extended_networks: tuple[str, ...] = ()
     notices: tuple[str, ...] = ()
     details: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
     placement_changes: tuple[Change, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
     held: frozenset[str] = frozenset()
+
+    @property
+    def notices_of_rollout(self) -> tuple[str, ...]:
+        """What a command that carries out the plan says about it."""
+        risks = (risk.message for risk in self.risks)
+        return (*self.notices, *warning_notices((*self.warnings, *risks)))
 
 
 def service_change(

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Sequence
 from contextlib import nullcontext
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 
 from msgspec import convert
@@ -40,6 +41,7 @@ from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
+from shoal.model.apps.warnings import is_warning
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import IngressStatus
 
@@ -239,15 +241,17 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
     with open_display(f"Reading {project.name}", options.progress) as display:
         binds = await BindFiles(client, project, display).read(request)
     plan = await _plan(client, project, replace(request, binds=binds))
-    for notice in plan.notices:
+    for notice in filterfalse(is_warning, plan.notices):
         say(notice)
     print_changes(plan.changes)
-    for risk in plan.risks:
-        print(printable(risk.warning))
     has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
     if has_domain and not (await client.get(INGRESS_STATUS.path(), IngressStatus)).configured:
         print("The ingress would be enabled and use ports 80 and 443 on every node.")
-    print("This was a dry run: nothing was built or changed.")
+    print("This was a dry run: nothing was built or changed.", flush=True)
+    for warning in filter(is_warning, plan.notices):
+        say(warning)
+    for risk in plan.risks:
+        print(printable(risk.warning))
     return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
 
 

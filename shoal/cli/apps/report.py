@@ -25,6 +25,14 @@ _QUERY_SECONDS = 30
 async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
     """Await the rollout, report its result (even if cancelled), return the status."""
     try:
+        return await _report_result(rollout, work)
+    finally:
+        for warning in dict.fromkeys(rollout.warnings):
+            say(warning)
+
+
+async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
+    try:
         with first_error():
             verdict = await work
     except asyncio.CancelledError:
@@ -46,6 +54,7 @@ async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
         print(printable(verdict.summary))
         _print_addresses(verdict.status)
         print_hold(verdict.status.name, verdict.canaries)
+        sys.stdout.flush()
         return 0
     for failure in verdict.failures:
         await _print_failure(rollout.client, failure, verdict)

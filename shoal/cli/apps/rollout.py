@@ -32,6 +32,7 @@ from shoal.model.api.shoal_routes import (
     APP_ROLLBACK,
 )
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.apps.warnings import is_warning
 from shoal.model.errors import Unavailable
 from shoal.model.formats.units import parse_duration
 
@@ -73,7 +74,8 @@ def _seconds(text: str) -> int:
 class RolloutClient:
     """Runs one deploy or rollback; `has_begun` is set once changes may have been made.
 
-    `is_stored` is set once the manager has said that it finishes without the client.
+    `is_stored` is set once the manager has said that it finishes without the client. `warnings`
+    collects the notices that are printed after the result.
     """
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
@@ -81,6 +83,7 @@ class RolloutClient:
         self.app = app
         self.has_begun = False
         self.is_stored = False
+        self.warnings: list[str] = []
         self._confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()
         self._give_up_at = math.inf
@@ -184,7 +187,9 @@ class RolloutClient:
                 if event.progress is not None:
                     self._note_progress(event.progress)
                     display.update(event.progress)
-                if event.notice:
+                if is_warning(event.notice):
+                    self.warnings.append(event.notice)
+                elif event.notice:
                     display.note(event.notice)
         raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 

@@ -135,10 +135,16 @@ class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
 
 
 class Plan(SwarmJSON, frozen=True, kw_only=True):
-    """What a deploy would do."""
+    """What a deploy would do.
+
+    Attributes:
+        warnings: what the user should act on. For older clients, they are also the last
+            `notices`, with the prefix `warning: `.
+    """
 
     changes: tuple[PlannedChange, ...] = ()
     notices: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.apps.remote_cluster import RemoteCluster
+from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient
 from shoal.cli.client.api import Client
 from shoal.common.deploy_checks.https import ensure_ingress
@@ -98,3 +99,23 @@ async def test_ingress_is_not_enabled_unless_requested(client: Client, router: R
     named = ServiceSpec(name="a", labels={DOMAIN_LABEL: "a.test"})
     with pytest.raises(FailedPrecondition, match="was turned off"):
         await ensure_ingress(RemoteCluster(client), [named], "", PlainDisplay())
+
+
+async def test_warnings_are_printed_once_after_the_result(
+    client: Client, router: Router, capsys: pytest.CaptureFixture[str]
+) -> None:
+    verdict = Verdict(
+        succeeded=False, changed=True, summary="it failed", status=AppStatus(name="shop")
+    )
+
+    async def respond(call: Call) -> web.StreamResponse:
+        stream = await call.stream("application/json")
+        for notice in ("warning: act", "know", "warning: act"):
+            await stream.json(DeployEvent(notice=notice))
+        await stream.json(DeployEvent(verdict=verdict))
+        return stream.response
+
+    router.add("POST", "/shoal/v1/apps/shop/deploy", respond)
+    rollout = RolloutClient(client, "shop")
+    assert await report(rollout, rollout.run(DeployRequest(document={}), PlainDisplay())) == 1
+    assert capsys.readouterr().err == "know\n\nit failed\nwarning: act\n"
