@@ -12,6 +12,7 @@ from manager.apps.compose.element import Element
 from manager.apps.compose.mounts import Mounts
 from manager.apps.compose.secrets_and_configs import config_references, secret_references
 from shoal.model import shoal_labels
+from shoal.model.apps.member_label import CLUSTER_LABEL
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.settings import PREFIX as RELEASE_PREFIX
 from shoal.model.container import HealthConfig
@@ -64,7 +65,7 @@ def container_spec(
 
 def _labels(document: Document, given: Element) -> dict[str, str]:
     for name, label in given.entries().items():
-        if name.startswith((shoal_labels.PREFIX, SCALE_LABEL, RELEASE_PREFIX)):
+        if name.startswith((shoal_labels.PREFIX, SCALE_LABEL, RELEASE_PREFIX, CLUSTER_LABEL)):
             label.notice("has no effect on a container: move it to deploy.labels")
     return document.labels(given)
 

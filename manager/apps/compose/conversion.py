@@ -13,6 +13,7 @@ from manager.apps.compose.depends_on import ordered_dependencies
 from manager.apps.compose.document import Document, is_external
 from manager.apps.compose.element import MAX_REFUSALS, Element, Findings, TooManyRefusals
 from manager.apps.compose.host_binds import required_paths
+from manager.apps.compose.member_group import note_unfit_member
 from manager.apps.compose.mounts import volume_options
 from manager.apps.compose.networks import DEFAULT, further_names, network_spec
 from manager.apps.compose.project_binds import bound_device, writable_paths
@@ -109,6 +110,7 @@ def _app(document: Document, images: Mapping[str, str], findings: Findings) -> A
         service, refused_before = document.root["services"][key], len(findings.refusals)
         converted = convert_service(document, key, images.get(key, ""), aliases.get(key, ()))
         spec = as_job(service, converted.spec) if key in jobs else converted.spec
+        note_unfit_member(service, spec)
         if (ports := ports + converted.ports) > MAX_APP_PORTS:
             raise InvalidArgument(
                 f"{service.path}.ports: an app publishes at most {MAX_APP_PORTS} ports: use"

@@ -12,6 +12,7 @@ from manager.apps.compose.autoscaling import note_shared_data, scale_label
 from manager.apps.compose.container import container_spec
 from manager.apps.compose.document import Document
 from manager.apps.compose.element import Element
+from manager.apps.compose.member_group import cluster_label
 from manager.apps.compose.mounts import mounts_of
 from manager.apps.compose.networks import attachments_of, binding_address, isolated_network
 from manager.apps.compose.ports import domain_ports, ingress_labels, ports_of
@@ -19,6 +20,7 @@ from manager.apps.compose.release import release_labels
 from manager.apps.compose.run_labels import run_labels
 from manager.apps.compose.security_options import security_options
 from manager.apps.compose.sidecars import sidecar_labels
+from shoal.model.apps.member_label import CLUSTER_LABEL
 from shoal.model.apps.names import KEY_LABEL, built_image_name, service_key, service_name
 from shoal.model.apps.one_shot import job_mode
 from shoal.model.autoscaling.settings import SCALE_LABEL
@@ -90,6 +92,7 @@ def convert_service(
         KEY_LABEL: service_key(key) if is_shortened else "",
         **ingress_labels(service, ports),
         SCALE_LABEL: scale_label(service),
+        CLUSTER_LABEL: cluster_label(service),
         **release_labels(service),
     }
     spec = ServiceSpec(

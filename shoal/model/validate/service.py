@@ -8,6 +8,7 @@ import re
 from collections import Counter
 
 from shoal.model import shoal_labels
+from shoal.model.apps.member_label import CLUSTER_LABEL, cluster_correction
 from shoal.model.apps.names import SERVICE_NAME_LENGTH
 from shoal.model.canary import settings as canary
 from shoal.model.defaults import Mode, is_job, mode_of
@@ -69,6 +70,8 @@ def _check_labels(spec: ServiceSpec) -> None:
     check_shoal_labels(spec.labels, shoal_labels.OF_SERVICES)
     for name, value in spec.labels.items():
         if name.startswith(canary.PREFIX) and (fix := canary.label_correction(name, value)):
+            raise invalid(f"Labels.{name}", f"{value!r}: {fix}")
+        if name == CLUSTER_LABEL and (fix := cluster_correction(value)):
             raise invalid(f"Labels.{name}", f"{value!r}: {fix}")
     if shoal_labels.REBALANCE in spec.labels and mode_of(spec) is not Mode.REPLICATED:
         raise invalid(f"Labels.{shoal_labels.REBALANCE}", "only replicated services move tasks")

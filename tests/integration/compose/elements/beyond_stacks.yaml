@@ -103,6 +103,9 @@ services:
   judged:
     image: example/web:1
     x-shoal-release: {share: 5%, duration: 2m, judge: errors}
+  member:
+    image: example/store:1
+    x-shoal-cluster: store
 networks:
   front:
     driver: bridge

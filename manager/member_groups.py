@@ -1,0 +1,25 @@
+"""The member groups of an app, from the cluster's services and configs. Pure."""
+
+from collections.abc import Iterable, Mapping
+
+from manager.view import View
+from shoal.model.apps.member_groups import MemberGroup, member_groups
+from shoal.model.ids import ConfigID
+from shoal.model.spec.service import ServiceSpec
+
+
+def groups_of_app(view: View, app: str) -> tuple[MemberGroup, ...]:
+    """Return the member groups among the services that an app has now."""
+    return groups_of_specs(view, (service.spec for service in view.services_of_app(app)))
+
+
+def groups_of_specs(
+    view: View, specs: Iterable[ServiceSpec], unwritten: Mapping[str, bytes] | None = None
+) -> tuple[MemberGroup, ...]:
+    """Return the member groups among an app's specs. `unwritten` has new configs by name."""
+    specs, contents = list(specs), dict[str, bytes]()
+    for container in filter(None, (spec.task_template.container_spec for spec in specs)):
+        for reference in container.configs:
+            if config := view.config(ConfigID(reference.config_id)):
+                contents[reference.config_name] = config.data
+    return member_groups(specs, {**contents, **(unwritten or {})})

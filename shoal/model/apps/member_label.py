@@ -1,0 +1,26 @@
+"""The label behind `x-shoal-cluster`. Pure.
+
+It is under `io.shoal.`, because older managers refuse new labels under `shoal.`.
+"""
+
+import re
+from collections.abc import Mapping
+
+CLUSTER_KEY = "x-shoal-cluster"
+CLUSTER_LABEL = "io.shoal.cluster"
+NO_GROUP = "false"
+_NAME = re.compile(r"[a-z0-9][a-z0-9_.-]{0,62}")
+
+
+def declared_group(labels: Mapping[str, str]) -> str:
+    """Return the name of a service's member group, `NO_GROUP`, or "" if it declares neither."""
+    text = labels.get(CLUSTER_LABEL, "")
+    return "" if cluster_correction(text) else text.strip().lower()
+
+
+def cluster_correction(text: str) -> str:
+    """Return the error message for a value of the label, or "" if it is valid."""
+    name = text.strip().lower()
+    if name != "true" and _NAME.fullmatch(name):
+        return ""
+    return f"expected a name that all members share, such as etcd, or {NO_GROUP}"
