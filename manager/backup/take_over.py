@@ -15,10 +15,9 @@ from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
 from shoal.model.changes import Change, Update
-from shoal.model.defaults import job_schedule
+from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names, utc_text
-from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.take_over import (
     PENDING,
     TAKE_OVER_COMMAND,
@@ -62,9 +61,7 @@ def paused_place(view: View) -> Destination | None:
 def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     """Name what is paused in a cluster that awaits the take-over."""
     place = paused_place(view)
-    jobs = [
-        s.spec.name for s in view.services() if job_schedule(s.spec) not in ("", AT_UPDATES)
-    ]
+    jobs = [s.spec.name for s in view.services() if is_periodic(s.spec)]
     beats = [c.name for c in view.all_keyed(AlertChannel) if c.kind == ChannelKind.HEARTBEAT]
     work = [*_named("cron job", jobs), *_named("heartbeat", beats)]
     if place is not None:

@@ -32,12 +32,12 @@ from shoal.model.defaults import (
     host_ports,
     is_host_port,
     is_job,
+    is_periodic,
     job_schedule,
     mode_of,
 )
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Endpoint, JobStatus, Service, UpdateStatus
-from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.states import UpdateState
 from shoal.model.validate.service import check_service
@@ -288,7 +288,7 @@ def _next_job_status(service: Service, spec: ServiceSpec, now: datetime) -> JobS
         return None
     forced = spec.task_template.force_update != service.spec.task_template.force_update
     before = service.job_status or JobStatus()
-    if job_schedule(spec) not in ("", AT_UPDATES) and not forced:
+    if is_periodic(spec) and not forced:
         return before
     return JobStatus(iteration=before.iteration + 1, last_execution=now)
 

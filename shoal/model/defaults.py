@@ -87,6 +87,11 @@ def job_schedule(spec: ServiceSpec) -> str:
     return spec.labels.get(shoal_labels.JOB_SCHEDULE, "") if is_job(spec) else ""
 
 
+def is_periodic(spec: ServiceSpec) -> bool:
+    """Whether a job runs at times, rather than once or at updates."""
+    return job_schedule(spec) not in ("", shoal_labels.AT_UPDATES)
+
+
 def is_rebalanced(spec: ServiceSpec) -> bool:
     """Whether `shoal.rebalance` lets tasks move to new or less loaded nodes."""
     is_on = shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE)

@@ -36,10 +36,9 @@ from shoal.model.apps.project_binds import is_data_image
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Delete
-from shoal.model.defaults import job_schedule
+from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
-from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
 
@@ -97,7 +96,7 @@ def _without_absent_nodes(view: View, spec: ServiceSpec) -> tuple[ServiceSpec, l
 
 
 def cron_jobs(definition: AppDefinition) -> tuple[str, ...]:
-    return tuple(s.name for s in definition.specs if job_schedule(s) not in ("", AT_UPDATES))
+    return tuple(s.name for s in definition.specs if is_periodic(s))
 
 
 def stored_secrets(definition: AppDefinition) -> list[PayloadSpec]:
