@@ -17,15 +17,18 @@ from manager.api.backend import Backend
 from manager.api.live.revisions import following_revisions
 from manager.api.live.snapshot import Picture, difference, snapshot, take_picture
 from manager.monitoring.checklist import checklist
+from manager.monitoring.node_dependencies import AppDependencies, cluster_dependencies
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.aio.broadcast import Broadcast, Relist
+from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
-from shoal.common.engine_http.callers import caller_apps
+from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
+from shoal.model.apps.versions import app_of
 from shoal.model.objects import Object
 
 _LOOK_SECONDS = 1.0
@@ -51,6 +54,15 @@ class StateHandlers:
     async def checklist(self, call: Call) -> web.StreamResponse:
         await self._backend.catch_up(call)
         return call.json(checklist(self._backend.operations.memory))
+
+    @handles(shoal_routes.NODE_DEPENDENCIES)
+    async def node_dependencies(self, call: Call) -> web.StreamResponse:
+        view = (await self._backend.read(call)).memory
+        apps = {app_of(service.spec.labels) for service in view.services()} - {""}
+        found, dependencies = list(cluster_dependencies(view)), AppDependencies(view)
+        async for app in paced(sorted(filter(caller_sees, apps))):
+            found += dependencies.of(app)
+        return call.json(found)
 
     @handles(shoal_routes.LIVE_STATE)
     async def state(self, call: Call) -> web.StreamResponse:

@@ -16,21 +16,26 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
+from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.api.problems import Problem, ProblemKind, Severity
-from shoal.model.api.shoal_routes import APP_LIST, PROBLEMS
+from shoal.model.api.shoal_routes import APP_LIST, NODE_DEPENDENCIES, PROBLEMS
 from shoal.model.apps.names import service_name
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
 from shoal.model.formats.json_names import FullJSON
 
 _AT_REST = ("running", "completed", "scheduled")
 
 
 class Status(FullJSON, frozen=True, kw_only=True):
-    """The output of `--json`. Without a quorum, `apps` is empty."""
+    """The output of `--json`. Without a quorum, `apps` is empty.
+
+    `node_dependencies` is None without a quorum, and if the manager is too old to know them.
+    """
 
     down: bool
     problems: Sequence[Problem]
     apps: Sequence[AppStatus]
+    node_dependencies: Sequence[NodeDependency] | None
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -61,7 +66,10 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
     elif has_quorum:
         apps = await client.get(APP_LIST.path(), list[AppStatus])
     status = Status(
-        down=is_down(problems, apps, of_cluster=not is_named), problems=problems, apps=apps
+        down=is_down(problems, apps, of_cluster=not is_named),
+        problems=problems,
+        apps=apps,
+        node_dependencies=await _node_dependencies(client, apps) if has_quorum else None,
     )
     if arguments.json:
         print(msgspec.json.encode(status).decode())
@@ -75,7 +83,32 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
         print(
             "\nWithout a quorum the state of the apps is unknown. Running tasks keep running."
         )
+    if status.node_dependencies is not None and (status.node_dependencies or apps):
+        print("", *map(printable, dependency_lines(status.node_dependencies)), sep="\n")
     return int(status.down)
+
+
+async def _node_dependencies(
+    client: Client, apps: Sequence[AppStatus]
+) -> list[NodeDependency] | None:
+    try:
+        found = await client.get(NODE_DEPENDENCIES.path(), list[NodeDependency])
+    except (NotFound, PermissionDenied):  # an older manager keeps unknown routes for admins
+        return None
+    shown = {"", *(app.name for app in apps)}
+    return [entry for entry in found if entry.app in shown]
+
+
+def dependency_lines(dependencies: Sequence[NodeDependency]) -> list[str]:
+    """Say what the loss of one node would take down."""
+    if not dependencies:
+        return ["No running service depends on a single node."]
+    if len(dependencies) == 1 and not (only := dependencies[0]).app:
+        return [f"If a node is lost: {only.effect}. Fix: {only.fix}."]
+    lines = ["If a node is lost:"]
+    for entry in dependencies:
+        lines += [f"  {entry.app or 'cluster'}: {entry.effect}", f"    Fix: {entry.fix}"]
+    return lines
 
 
 def problems_of(app: AppStatus, problems: Sequence[Problem]) -> list[Problem]:

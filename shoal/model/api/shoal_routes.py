@@ -207,6 +207,9 @@ CERTIFICATE_REMOVE = Route("DELETE", "/shoal/v1/ingress/certificates/{name}", AD
 PROBLEMS = Route(
     "GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
 )
+NODE_DEPENDENCIES = Route(
+    "GET", "/shoal/v1/node-dependencies", VIEWER, stream=True, scope=Scope.HANDLER
+)
 CHECKLIST = Route("GET", "/shoal/v1/checklist", ADMIN)
 LIVE_STATE = Route(
     "GET", "/shoal/v1/state", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER

@@ -1,0 +1,189 @@
+"""Computes what the loss of one node would take down. Pure.
+
+A service that is replaced on another node, with its data, does not count. None of this is a
+problem: it sends no alert, because a cluster may depend on a node on purpose.
+"""
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from shlex import join
+from typing import NamedTuple
+
+from manager.ingress.traefik_service import ingress_nodes
+from manager.member_groups import groups_of_app
+from manager.monitoring.node_ties import NodeTies, Tie
+from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.orchestration.orchestrator.slots import creation_order, name_of
+from manager.orchestration.scheduler.app_nodes import live_tasks
+from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_hosts import pinned_volumes
+from manager.replicas import is_asleep
+from manager.sidecars import joined_tasks
+from manager.view import View, is_stopped
+from shoal.model.api.node_dependencies import NodeDependency
+from shoal.model.apps.lifecycle import is_temporary
+from shoal.model.apps.versions import short_name
+from shoal.model.defaults import is_global, is_job, is_periodic
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.volumes.local_volumes import local_volumes
+
+_FEWEST_THAT_OUTVOTE_A_LOSS = 3
+_NAMED = 5
+_THREE_MANAGERS = "run three managers"
+_NO_REPLACEMENT = Tie("without that manager no task is replaced", _THREE_MANAGERS)
+
+
+def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
+    """Yield the nodes that the cluster itself needs."""
+    nodes = list(view.nodes())
+    if len(nodes) == 1:
+        yield NodeDependency(
+            node=name_of(nodes[0]),
+            effect=f"every app stops, because {name_of(nodes[0])} is the only node",
+            fix="run `shoal node add USER@HOST`",
+        )
+        return
+    can_promote = len(nodes) >= _FEWEST_THAT_OUTVOTE_A_LOSS > quorum_of(view).managers
+    command = (
+        "docker node promote NODE" if can_promote else "shoal node add --manager USER@HOST"
+    )
+    is_one_down = quorum_of(view).managers >= _FEWEST_THAT_OUTVOTE_A_LOSS
+    for node in _needed_managers(view):
+        yield NodeDependency(
+            node=name_of(node),
+            effect=f"without the manager {name_of(node)}, nothing can be changed and no task"
+            " is replaced",
+            fix="bring the other managers back"
+            if is_one_down
+            else f"{_THREE_MANAGERS}, with `{command}`",
+        )
+    if len(ingress := ingress_nodes(view)) == 1:
+        yield NodeDependency(
+            node=name_of(ingress[0]),
+            effect=f"without {name_of(ingress[0])} no domain works, because only it runs the"
+            " ingress",
+            fix="run the ingress on a second node; see `shoal ingress status`",
+        )
+
+
+def _needed_managers(view: View) -> list[Node]:
+    managers = (node for node in view.nodes() if node.manager and not is_lost(node))
+    needed = (node for node in managers if quorum_of(view, without={node.id}).spare < 0)
+    return sorted(needed, key=name_of)
+
+
+class _Loss(NamedTuple):
+    """A service that stops without a node, or a cluster that loses its majority."""
+
+    node: NodeID
+    ties: tuple[Tie, ...]
+    loses_majority: bool = False
+
+
+class AppDependencies:
+    """The dependencies of apps, in one view of a cluster with several nodes."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._ties = NodeTies(view)
+        self._managers = {node.id for node in _needed_managers(view)}
+        self._names = {node.id: name_of(node) for node in view.nodes() if not is_lost(node)}
+        self._is_cluster = sum(1 for _ in view.nodes()) > 1
+
+    def of(self, app: str) -> list[NodeDependency]:
+        """Return an app's dependencies; services with the same node and reason share one."""
+        losses = defaultdict[_Loss, list[Service]](list)
+        for unit in self._units(app) if self._is_cluster else ():
+            for loss in self._losses(unit):
+                losses[loss] += unit
+        found = (self._dependency(app, loss, unit) for loss, unit in losses.items())
+        return sorted(found, key=lambda entry: (entry.node, entry.services))
+
+    def _units(self, app: str) -> Iterator[list[Service]]:
+        """Yield each service, or the members that stand in for each other."""
+        services = {
+            service.spec.name: service
+            for service in self._view.services_of_app(app)
+            if not (is_temporary(service.spec.labels) or is_stopped(self._view, service))
+        }
+        for group in groups_of_app(self._view, app):
+            if len(group.services) >= _FEWEST_THAT_OUTVOTE_A_LOSS:
+                yield [services.pop(name) for name in group.services if name in services]
+        yield from ([service] for service in services.values())
+
+    def _losses(self, unit: Sequence[Service]) -> Iterator[_Loss]:
+        tasks = [task for service in unit for task in self._tasks(service)]
+        per_node = Counter(task.node_id for task in tasks)
+        votes = len(unit) > 1 or (
+            len(tasks) >= _FEWEST_THAT_OUTVOTE_A_LOSS
+            and any(".Task.Slot" in name for name in local_volumes(unit[0].spec))
+        )
+        size = max(len(unit), len(tasks))
+        needed = size // 2 + 1 if votes else 1
+        alive = sum(count for node, count in per_node.items() if node in self._names)
+        for node in self._names if alive >= needed else ():
+            if stalled := self._stalled(tasks, node):
+                yield _Loss(node, (stalled,))
+            elif alive - per_node[node] < needed:
+                tied = [ties for t in tasks if t.node_id == node if (ties := self._of(t, node))]
+                if alive - len(tied) < needed:
+                    ties = self._spreading(tied, node, per_node) if votes else tied[0]
+                    yield _Loss(node, tuple(ties), votes)
+
+    def _tasks(self, service: Service) -> list[Task]:
+        """Return the tasks; for a service that runs only at times, its last one."""
+        if is_periodic(service.spec) or is_asleep(self._view, service):
+            placed = (t for t in self._view.tasks_of_service(service.id) if t.node_id)
+            return sorted(placed, key=creation_order)[-1:]
+        return [] if is_job(service.spec) else live_tasks(self._view, [service.spec.name])
+
+    def _of(self, task: Task, node: NodeID) -> list[Tie]:
+        owners = filter(None, joined_tasks(self._view, task).values())
+        ties = self._ties.of(task, node) or [t for o in owners for t in self._of(o, node)]
+        if not ties and node in self._managers and not is_global(task.service_spec):
+            return [_NO_REPLACEMENT]
+        return list(dict.fromkeys(ties))
+
+    def _stalled(self, tasks: Sequence[Task], node: NodeID) -> Tie | None:
+        """Return the tie to a second copy that only the lost manager could have dropped."""
+        for task in tasks if node in self._managers else ():
+            for volume in replicated(self._view, pinned_volumes(self._view, task)):
+                if volume.record.secondary == node:
+                    reason = f"writes to {volume.name} wait for the copy on that manager"
+                    return Tie(reason, _THREE_MANAGERS)
+        return None
+
+    def _spreading(
+        self, tied: Sequence[Sequence[Tie]], node: NodeID, per_node: Counter[NodeID | None]
+    ) -> list[Tie]:
+        volumes = [tuple(v for tie in ties for v in tie.volumes) for ties in tied]
+        free = sorted(name for other, name in self._names.items() if not per_node[other])
+        moves = [
+            f"`{join(('shoal', 'volume', 'move', *names, '--to', target))}`"
+            for names, target in zip(filter(None, volumes[1:]), free, strict=False)
+        ]
+        if len(tied) == 1:
+            fix = "bring the other members back"
+        elif moves:
+            fix = f"run {', then '.join(moves)}"
+        else:
+            fix = "give each member a node of its own"
+        reason = f"it runs {per_node[node]} of them"
+        return [Tie(reason, fix, tuple(name for names in volumes for name in names))]
+
+    def _dependency(self, app: str, loss: _Loss, unit: Sequence[Service]) -> NodeDependency:
+        names, node = sorted(short_name(s.spec) for s in unit), self._names[loss.node]
+        verb = "stops" if len(names) == 1 else "stop"
+        if loss.loses_majority:
+            verb = "loses its majority" if len(names) == 1 else "lose their majority"
+        reasons = ", and ".join(tie.reason for tie in loss.ties)
+        return NodeDependency(
+            node=node,
+            app=app,
+            services=tuple(names),
+            volumes=tuple(name for tie in loss.ties for name in tie.volumes),
+            effect=f"{first_names(names, _NAMED)} {verb} without {node}, because {reasons}",
+            fix="; ".join(dict.fromkeys(tie.fix for tie in loss.ties)),
+        )

@@ -1,0 +1,121 @@
+"""Finds what keeps a task from being replaced on another node, and the fix. Pure."""
+
+from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
+from shlex import join
+from typing import NamedTuple
+
+from manager.orchestration.scheduler.filters import demand_of
+from manager.orchestration.scheduler.nodeinfo import Load
+from manager.orchestration.scheduler.path_pins import path_rules, pins_of
+from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
+from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
+from manager.replication.status import why_no_failover
+from manager.view import View, adopted_volumes
+from shoal.model.apps.bind_records import AppBinds
+from shoal.model.apps.versions import app_of
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
+from shoal.model.objects import Task
+from shoal.model.run_options import address_ports
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.copies_label import mount_obstacle, service_obstacle
+from shoal.model.volumes.local_volumes import volume_mounts
+
+_NAMED = 4
+_OWN_REPLICATION = "let the program replicate its data to a member on another node"
+
+
+class Tie(NamedTuple):
+    """One reason why a task needs its node; `reason` follows "because"."""
+
+    reason: str
+    fix: str
+    volumes: tuple[str, ...] = ()
+
+
+class NodeTies:
+    """The ties of tasks in one view of the cluster."""
+
+    def __init__(self, view: View) -> None:
+        self._view = view
+        self._load = Load(view)
+
+    def of(self, task: Task, node: NodeID) -> list[Tie]:
+        """Return nothing if another node could take the task over, with its data."""
+        spec = current_spec(self._view, task)
+        data = list(self._data(task, spec, node))
+        return [*data, *_addresses(spec), *self._other_nodes(spec, node, has_data=bool(data))]
+
+    def _data(self, task: Task, spec: ServiceSpec, node: NodeID) -> Iterator[Tie]:
+        view, names = self._view, pinned_volumes(self._view, task)
+        copied = replicated(view, names)
+        elsewhere = {*report_of(view, node).other, *(volume.name for volume in copied)}
+        if plain := tuple(name for name in names if name not in elsewhere):
+            yield Tie(_is_there("volume", plain), self._volume_fix(spec, plain), plain)
+        if adopted := adopted_volumes(view, view.service(task.service_id)):
+            paths = first_names(sorted(adopted.names), _NAMED)
+            yield Tie(
+                f"the anonymous volume at {paths} is there; elsewhere it starts empty",
+                "if its data matters, keep it in a named volume, and replicate that",
+                tuple(adopted.names.values()),
+            )
+        if pins := pins_of(view, spec):
+            yield Tie(
+                _is_there("host path", [rule.path for rule in pins]),
+                "keep that data in a replicated volume, or on a file server",
+            )
+        for volume in () if plain or pins else copied:
+            if why := why_no_failover(view, volume):
+                yield Tie(why, "see `shoal volume ls`", (volume.name,))
+
+    def _volume_fix(self, spec: ServiceSpec, names: Sequence[str]) -> str:
+        mounts = {mount.source: mount for mount in volume_mounts(spec)}
+        if service_obstacle(spec) or any(
+            name not in mounts or mount_obstacle(mounts[name]) for name in names
+        ):
+            return _OWN_REPLICATION
+        record = self._view.keyed(AppBinds, app_of(spec.labels))
+        bound = record.volumes.items() if record is not None else ()
+        fix = f"run `{join(('shoal', 'volume', 'replicate', *names))}`"
+        if files := [path for path, v in bound if v.is_file and v.name in names]:
+            fix += f", or add :ro to {first_names(files, _NAMED)} if the app only reads it"
+        return fix
+
+    def _other_nodes(self, spec: ServiceSpec, node: NodeID, *, has_data: bool) -> Iterator[Tie]:
+        demand, rules = demand_of(spec, {}), path_rules(self._view, spec)
+        filters, reasons = relevant_filters(demand), dict[str, None]()
+        lacking = {} if has_data else {n: rule.path for rule in rules for n in rule.lacking}
+        for other in self._view.nodes():
+            if other.id == node:
+                continue
+            why = refusal(demand, other, self._load, filters)
+            if why is None and other.id not in lacking:
+                return
+            reasons[why or f"host path {lacking[other.id]} is missing"] = None
+        yield Tie(
+            f"no other node can run it ({first_names(sorted(reasons), _NAMED)})",
+            "make a second node suitable",
+        )
+
+
+def _addresses(spec: ServiceSpec) -> Iterator[Tie]:
+    for port in address_ports(spec.labels):
+        address = ip_address(port.address)
+        if not (address.is_loopback or address.is_unspecified):
+            yield Tie(
+                f"it publishes a port on that node's IP address {address}",
+                "publish the port without an IP address, which opens it on every node",
+            )
+            return
+
+
+def _is_there(noun: str, names: Sequence[str]) -> str:
+    listed = first_names(names, _NAMED)
+    return (
+        f"the {noun} {listed} is there"
+        if len(names) == 1
+        else f"the {noun}s {listed} are there"
+    )

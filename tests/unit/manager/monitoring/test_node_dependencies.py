@@ -1,0 +1,151 @@
+"""What `shoal status` says that the loss of one node would take down."""
+
+import asyncio
+
+import pytest
+from msgspec.structs import replace
+
+from manager.monitoring.node_dependencies import AppDependencies, cluster_dependencies
+from shoal.cli.apps.status import dependency_lines
+from shoal.model.changes import Delete, Update
+from shoal.model.objects import ManagerInfo
+from shoal.model.states import NodeState
+from tests.unit.manager.api.manager_api import manager_api
+from tests.unit.manager.apps.app_cluster import APP, simulated
+from tests.unit.manager.apps.placed_apps import (
+    ALL,
+    app,
+    bind,
+    hosts,
+    node_named,
+    service,
+    set_availability,
+    volume,
+)
+
+
+def members(**options):
+    peers = {"environment": {"PEERS": "kv1:80,kv2:80,kv3:80"}, **options}
+    return {f"kv{n}": service(volume(f"kv{n}"), **peers) for n in (1, 2, 3)}
+
+
+def lines(shop):
+    found = [*cluster_dependencies(shop.memory), *AppDependencies(shop.memory).of(APP)]
+    return dependency_lines(found)
+
+
+async def promote_worker(shop):
+    manager = ManagerInfo(addr="10.0.0.3:2377", member="3")
+    await shop.manager.write(Update(replace(node_named(shop, "w1"), manager=manager)))
+
+
+@pytest.mark.parametrize("lost", ALL)
+def test_listed_services_are_those_that_the_loss_stops(lost):
+    services = {
+        "web": service(),
+        "replicas": service(deploy={"replicas": 3}),
+        "db": service(volume("data")),
+        "dump": service(volume("data"), deploy={"replicas": 2}),
+        "uploads": service(bind("/srv/uploads")),
+        "reader": service(bind("/etc/localtime", read_only=True)),
+        "cache": service(volume("cache"), deploy={"labels": {"shoal.volumes.pin": "false"}}),
+        "vpn": service(),
+        "client": service(volume("downloads"), network_mode="service:vpn"),
+        "exporter": service(network_mode="service:db"),
+        **{f"on-{node}": service(on=node) for node in ALL},
+    }
+
+    @simulated
+    async def run(shop):
+        await promote_worker(shop)
+        await shop.deploy(app(**services))
+        assert all(map(shop.running, services))
+        found = AppDependencies(shop.memory).of(APP)
+        listed = {name for entry in found if entry.node == lost for name in entry.services}
+
+        node = replace(node_named(shop, lost), state=NodeState.DOWN)
+        await shop.manager.write(Update(node))
+        await asyncio.sleep(120)
+
+        assert listed == {name for name in services if not hosts(shop, name) - {lost}}
+        assert lost not in {entry.node for entry in AppDependencies(shop.memory).of(APP)}
+
+    run()
+
+
+@simulated
+async def test_services_with_one_volume_get_one_line_and_the_fix(shop):
+    await promote_worker(shop)
+    users = {name: service(volume("data")) for name in ("db", "dump")}
+    await shop.deploy(app(web=service(), **users))
+    (node,) = hosts(shop, "db")
+    assert lines(shop) == [
+        "If a node is lost:",
+        f"  shop: db, dump stop without {node}, because the volume shop_data is there",
+        "    Fix: run `shoal volume replicate shop_data`",
+    ]
+
+
+@simulated
+async def test_stateless_service_depends_on_the_last_node_that_can_run_it(shop):
+    await promote_worker(shop)
+    await shop.deploy(app(web=service()))
+    assert lines(shop) == ["No running service depends on a single node."]
+    for node in ("m1", "m2"):
+        await set_availability(shop, node, "drain")
+    assert (
+        "web stops without w1, because no other node can run it (node is drained)"
+        in lines(shop)[1]
+    )
+
+
+@simulated
+async def test_task_on_a_manager_that_the_quorum_needs_is_not_replaced(shop):
+    await set_availability(shop, "w1", "pause")
+    await shop.deploy(app(web=service(), api=service(deploy={"replicas": 2})))
+    (node,) = hosts(shop, "web")
+    assert [(d.node, d.fix) for d in cluster_dependencies(shop.memory)] == [
+        (name, "run three managers, with `docker node promote NODE`") for name in ("m1", "m2")
+    ]
+    found = AppDependencies(shop.memory).of(APP)
+    assert [(d.node, d.services, d.fix) for d in found] == [
+        (node, ("web",), "run three managers")
+    ]
+
+
+@simulated
+async def test_members_count_only_if_one_node_has_their_majority(shop):
+    await promote_worker(shop)
+    for node in ("m1", "m2"):
+        await set_availability(shop, node, "pause")
+    await shop.deploy(app(**members()))
+    for node in ("m1", "m2"):
+        await set_availability(shop, node, "active")
+    move = "shoal volume move"
+    assert lines(shop)[1:] == [
+        "  shop: kv1, kv2, kv3 lose their majority without w1, because it runs 3 of them",
+        f"    Fix: run `{move} shop_kv2 --to m1`, then `{move} shop_kv3 --to m2`",
+    ]
+
+    spread = {
+        name: service(volume(f"new-{name}"), on=node, environment=member["environment"])
+        for node, (name, member) in zip(ALL, members().items(), strict=True)
+    }
+    await shop.deploy(app(**spread), "other")
+    assert AppDependencies(shop.memory).of("other") == []
+
+
+@simulated
+async def test_cluster_of_one_node_gets_one_line(shop):
+    await shop.manager.write(*(Delete(node_named(shop, name)) for name in ("m2", "w1")))
+    await shop.deploy(app(db=service(volume("data"))))
+    fix = "run `shoal node add USER@HOST`"
+    assert lines(shop) == [
+        f"If a node is lost: every app stops, because m1 is the only node. Fix: {fix}."
+    ]
+
+
+async def test_route_lists_the_managers_that_the_quorum_needs(tmp_path):
+    async with manager_api(tmp_path) as (_, client):
+        found = await client.get("/shoal/v1/node-dependencies")
+        assert [(entry["Node"], entry["App"]) for entry in found] == [("m1", ""), ("m2", "")]
