@@ -14,6 +14,7 @@ from manager.backup.apps import intent as intents
 from manager.backup.apps.choice import AppBackups, choose, find_backups
 from manager.backup.apps.definition import AppDefinition, decoded
 from manager.backup.apps.volume_plan import needed_volumes, plan_volumes, restored_paths
+from manager.backup.images.loading import load_images
 from manager.backup.images.nodes import NodeImages
 from manager.backup.volumes import restore_plan, restore_requests
 from manager.backup.volumes.image_repository import names_in, newest_with
@@ -221,11 +222,8 @@ class AppRecovery:
     async def _load(self, backups: AppBackups, definition: Snapshot) -> None:
         missing = await self._missing_images(backups, definition)
         for snapshot in {snapshot.id: snapshot for snapshot in missing.values()}.values():
-            async with backups.repository.archive(snapshot) as archive:
-                await self._nodes.load(archive)
-        for name in missing:
-            if not await self._nodes.is_on_a_node(name):
-                raise FailedPrecondition(f"no node has {name} after its backup was loaded")
+            names = [name for name, source in missing.items() if source.id == snapshot.id]
+            await load_images(self._nodes, backups.repository, snapshot, names)
 
     async def _privileges(self, definition: AppDefinition) -> list[str]:
         return [

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 
 import structlog
 
+from manager.backup.images.loading import load_images
 from manager.backup.images.nodes import NodeImages
 from manager.backup.images.second_tries import second_tries
 from manager.backup.images.status import NeededImage, needed_images, stored_digests
@@ -19,7 +20,7 @@ from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock, monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Delete, Group
-from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.errors import ClusterError
 from shoal.model.image_backups import ImageRecoveryFailure
 from shoal.model.states import NodeState
 
@@ -28,7 +29,6 @@ _log = structlog.get_logger(__name__)
 CHECK_SECONDS = 60.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 600.0
 """The pause doubles, because each attempt may download all images again."""
-_LOAD_SECONDS = 7200.0
 _LOADS_AT_ONCE = 3
 _LATE_REJECTIONS, _REJECTION_SECONDS = timedelta(minutes=5), 2.0
 """A task that began before its image was back may still be waiting for a registry."""
@@ -128,14 +128,8 @@ class ImageRecovery:
     async def _fetch(
         self, repository: ImageRepository, snapshot: Snapshot, images: Sequence[NeededImage]
     ) -> None:
-        try:
-            async with asyncio.timeout(_LOAD_SECONDS), repository.archive(snapshot) as archive:
-                await self._nodes.load(archive)
-        except TimeoutError as error:
-            raise FailedPrecondition(f"loading {images[0].name} took too long") from error
+        await load_images(self._nodes, repository, snapshot, [image.name for image in images])
         for image in images:
-            if not await self._nodes.is_on_a_node(image.name):
-                raise FailedPrecondition(f"no node has {image.name} after loading its backup")
             self._fetched_at[image.digest] = self._clock.now()
             _log.info("image restored from the backups", image=image.name)
 
