@@ -5,7 +5,7 @@ problem: it sends no alert, because a cluster may depend on a node on purpose.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from shlex import join
 from typing import NamedTuple
 
@@ -25,7 +25,7 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_global, is_job, is_periodic
 from shoal.model.formats.wording import first_names
-from shoal.model.ids import NodeID
+from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.volumes.local_volumes import local_volumes
 
@@ -127,9 +127,12 @@ class AppDependencies:
             if stalled := self._stalled(tasks, node):
                 yield _Loss(node, (stalled,))
             elif alive - per_node[node] < needed:
-                tied = [ties for t in tasks if t.node_id == node if (ties := self._of(t, node))]
+                there = (task for task in tasks if task.node_id == node)
+                tied = {task.id: ties for task in there if (ties := self._of(task, node))}
                 if alive - len(tied) < needed:
-                    ties = self._spreading(tied, node, per_node) if votes else tied[0]
+                    ties = (
+                        [self._spreading(tied, tasks)] if votes else next(iter(tied.values()))
+                    )
                     yield _Loss(node, tuple(ties), votes)
 
     def _tasks(self, service: Service) -> list[Task]:
@@ -155,23 +158,27 @@ class AppDependencies:
                     return Tie(reason, _THREE_MANAGERS)
         return None
 
-    def _spreading(
-        self, tied: Sequence[Sequence[Tie]], node: NodeID, per_node: Counter[NodeID | None]
-    ) -> list[Tie]:
-        volumes = [tuple(v for tie in ties for v in tie.volumes) for ties in tied]
-        free = sorted(name for other, name in self._names.items() if not per_node[other])
-        moves = [
-            f"`{join(('shoal', 'volume', 'move', *names, '--to', target))}`"
-            for names, target in zip(filter(None, volumes[1:]), free, strict=False)
-        ]
+    def _spreading(self, tied: Mapping[TaskID, Sequence[Tie]], tasks: Sequence[Task]) -> Tie:
+        """Return the tie of members that share a node, with the moves that spread them."""
+        volumes = {
+            task: [v for tie in ties for v in tie.volumes] for task, ties in tied.items()
+        }
+        users = Counter(name for names in volumes.values() for name in names)
+        taken, moves = {task.node_id for task in tasks}, list[str]()
+        for task in [task for task in tasks if task.id in tied][1:]:
+            own = pinned_volumes(self._view, task)
+            free = [n for n in self._ties.other_nodes(task) if n not in taken]
+            if free and own and all(users[name] == 1 for name in own):
+                taken.add(target := min(free, key=self._names.__getitem__))
+                moves.append(
+                    join(("shoal", "volume", "move", *own, "--to", self._names[target]))
+                )
+        fix = "give each member a node, and volumes, of its own"
         if len(tied) == 1:
             fix = "bring the other members back"
         elif moves:
-            fix = f"run {', then '.join(moves)}"
-        else:
-            fix = "give each member a node of its own"
-        reason = f"it runs {per_node[node]} of them"
-        return [Tie(reason, fix, tuple(name for names in volumes for name in names))]
+            fix = "run " + ", then ".join(f"`{move}`" for move in moves)
+        return Tie(f"it runs {len(tied)} of them", fix, tuple(users))
 
     def _dependency(self, app: str, loss: _Loss, unit: Sequence[Service]) -> NodeDependency:
         names, node = sorted(short_name(s.spec) for s in unit), self._names[loss.node]

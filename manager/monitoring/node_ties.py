@@ -46,8 +46,11 @@ class NodeTies:
     def of(self, task: Task, node: NodeID) -> list[Tie]:
         """Return nothing if another node could take the task over, with its data."""
         spec = current_spec(self._view, task)
-        data = list(self._data(task, spec, node))
-        return [*data, *_addresses(spec), *self._other_nodes(spec, node, has_data=bool(data))]
+        ties = [*self._data(task, spec, node), *_addresses(spec)]
+        if all(reasons := set(self._refusals(task).values())):
+            why = f"no other node can run it ({first_names(sorted(reasons), _NAMED)})"
+            ties.append(Tie(why, "make a second node suitable"))
+        return ties
 
     def _data(self, task: Task, spec: ServiceSpec, node: NodeID) -> Iterator[Tie]:
         view, names = self._view, pinned_volumes(self._view, task)
@@ -84,21 +87,20 @@ class NodeTies:
             fix += f", or add :ro to {first_names(files, _NAMED)} if the app only reads it"
         return fix
 
-    def _other_nodes(self, spec: ServiceSpec, node: NodeID, *, has_data: bool) -> Iterator[Tie]:
+    def other_nodes(self, task: Task) -> list[NodeID]:
+        """Return the nodes that could run the task if they had its data."""
+        return [node for node, why in self._refusals(task).items() if not why]
+
+    def _refusals(self, task: Task) -> dict[NodeID, str]:
+        spec = current_spec(self._view, task)
         demand, rules = demand_of(spec, {}), path_rules(self._view, spec)
-        filters, reasons = relevant_filters(demand), dict[str, None]()
-        lacking = {} if has_data else {n: rule.path for rule in rules for n in rule.lacking}
-        for other in self._view.nodes():
-            if other.id == node:
-                continue
-            why = refusal(demand, other, self._load, filters)
-            if why is None and other.id not in lacking:
-                return
-            reasons[why or f"host path {lacking[other.id]} is missing"] = None
-        yield Tie(
-            f"no other node can run it ({first_names(sorted(reasons), _NAMED)})",
-            "make a second node suitable",
-        )
+        filters = relevant_filters(demand)
+        lacking = {n: f"host path {r.path} is missing" for r in rules for n in r.lacking}
+        return {
+            node.id: refusal(demand, node, self._load, filters) or lacking.get(node.id, "")
+            for node in self._view.nodes()
+            if node.id != task.node_id
+        }
 
 
 def _addresses(spec: ServiceSpec) -> Iterator[Tie]:
