@@ -2,13 +2,14 @@
 
 Priority: pinned host paths, the task's volumes, its group of co-located services, then its
 other host paths. A task leaves its group's node if that is down, drained or excluded, unless it
-shares data with another service in the group.
+shares data with another service in the group. The member of a cluster then avoids the others.
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from manager.member_groups import groups_of_app
 from manager.orchestration.scheduler.filters import Demand
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import (
@@ -24,7 +25,9 @@ from manager.orchestration.scheduler.volume_claims import (
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.view import View
+from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.placement import NodeGroup, PathRule, PathUse
+from shoal.model.apps.versions import app_of
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
@@ -62,6 +65,7 @@ class AppNodes:
         self._view = view
         self._assigned = defaultdict[str, set[NodeID]](set)
         self._running: dict[tuple[str, ...], set[NodeID]] = {}
+        self._member_groups: dict[str, Sequence[MemberGroup]] = {}
 
     def add(self, task: Task, node: NodeID) -> None:
         self._assigned[task.service_spec.name].add(node)
@@ -118,7 +122,28 @@ class AppNodes:
                 if node not in lacking and not refused(node)
             )
             only = able or only
+        if group is not None and volumes is None and (only is None or len(only) > 1):
+            only = self._apart(spec, only, lambda n: n not in lacking and not refused(n))
         return Choice(only=only, lacking=lacking)
+
+    def _apart(
+        self, spec: ServiceSpec, only: frozenset[NodeID] | None, fits: Callable[[NodeID], bool]
+    ) -> frozenset[NodeID] | None:
+        """Narrow the nodes of a cluster's member to those with the fewest other members."""
+        if (app := app_of(spec.labels)) not in self._member_groups:
+            self._member_groups[app] = groups_of_app(self._view, app)
+        peers = Counter[NodeID | None]()
+        for group in self._member_groups[app]:
+            for name in (
+                set(group.services) - {spec.name} if spec.name in group.services else ()
+            ):
+                running = {task.node_id for task in live_tasks(self._view, [name])}
+                peers.update(self._assigned.get(name) or running)
+        if not peers:
+            return only
+        nodes = list(filter(fits, only or (node.id for node in self._view.nodes())))
+        fewest = min((peers[node] for node in nodes), default=0)
+        return frozenset(node for node in nodes if peers[node] == fewest) or only
 
     def _group(self, task: Task) -> NodeGroup | None:
         """Return the task's co-location group; None for sidecars and spread services."""

@@ -1,7 +1,8 @@
 """Groups an app's services that should run on the same node.
 
 Services are grouped as long as some node suits them all: first for required co-location, then
-for preferred. So constraints, data and running tasks take precedence.
+for preferred. So constraints, data and running tasks take precedence. A preference
+never brings two members of a cluster together.
 """
 
 from collections import defaultdict
@@ -75,6 +76,11 @@ class Candidate(msgspec.Struct, kw_only=True, eq=False):
     left: NodeID | None = None
     reasons: set[Reason] = msgspec.field(default_factory=set)
     linked: set[str] = msgspec.field(default_factory=set)
+
+    @property
+    def member_groups(self) -> set[str]:
+        """The member groups whose other services should be on other nodes."""
+        return {member.group for member in self.members if member.group}
 
 
 class Grouping:
@@ -200,6 +206,8 @@ class Grouping:
         common = first.possible & second.possible
         if link.reason in (Reason.DATA, Reason.NAMESPACE):
             return bool(common)
+        if link.reason is not Reason.DIRECTORY and first.member_groups & second.member_groups:
+            return False
         usage = first.usage + second.usage
         common &= first.suitable & second.suitable
         return any(self._room.fits(usage, node) for node in common)

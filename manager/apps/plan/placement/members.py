@@ -3,9 +3,11 @@
 from collections.abc import Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.render.target import Target
+from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.slots import compare_specs, creation_order, name_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.volume_claims import (
@@ -14,6 +16,7 @@ from manager.orchestration.scheduler.volume_claims import (
     meets_constraints,
 )
 from manager.view import View
+from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
@@ -31,6 +34,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
         allowed: the nodes its constraints allow, minus those in `shoal.volumes.abandon`.
         rules: its stored path rules, by path.
         must_exist: the paths with `create_host_path: false`.
+        group: the name of its member group, if it is the member of a cluster.
     """
 
     spec: ServiceSpec
@@ -41,6 +45,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     allowed: frozenset[NodeID]
     rules: Mapping[str, PathRule]
     must_exist: frozenset[str]
+    group: str = ""
 
     @property
     def name(self) -> str:
@@ -60,6 +65,17 @@ def members_of(view: View, target: Target, steps: Sequence[ServiceStep]) -> list
         for name, step in sorted(planned.items())
         if step.action is not Action.REMOVE
     ]
+
+
+def with_groups(
+    view: View, target: Target, members: Sequence[Member]
+) -> tuple[list[Member], tuple[MemberGroup, ...]]:
+    """Return the services with the names of their member groups, and those groups."""
+    own = (config for payloads in target.own_payloads.values() for config in payloads.configs)
+    configs = {config.name: config.data for config in (*own, *target.app.configs)}
+    groups = groups_of_specs(view, (member.spec for member in members), configs)
+    names = {service: group.name for group in groups for service in group.services}
+    return [replace(member, group=names.get(member.name, "")) for member in members], groups
 
 
 def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathRule]) -> Member:

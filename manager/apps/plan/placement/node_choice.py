@@ -1,12 +1,13 @@
 """Chooses a node for each group of co-located services."""
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 from manager.apps.plan.placement.groups import Candidate, Reason
 from manager.apps.plan.placement.room import Room
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.view import View
+from shoal.model.apps.member_groups import stem
 from shoal.model.apps.placement import AppPlacement, PathUse
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -23,6 +24,7 @@ class NodeChoice:
         self._record = view.keyed(AppPlacement, app)
         self._chosen = Counter[NodeID]()
         self._needed = Counter[NodeID]()
+        self._members: dict[Candidate, Collection[NodeID]] = {}
         self._other_apps = Counter[NodeID]()
         self._other_pins = set[tuple[str, NodeID]]()
         for other in view.all_keyed(AppPlacement):
@@ -41,22 +43,30 @@ class NodeChoice:
         ordered = sorted(
             groups, key=lambda g: (len(g.possible) > 1, not _wants_me(g), not g.needs)
         )
+        members = [group for group in ordered if group.member_groups]
+        self._members = {group: _present_nodes(group) for group in members}
+        # Members keep their places in that order, but those with fewer choices take them first.
+        by_choices = iter(sorted(members, key=lambda group: len(group.possible)))
+        ordered = [next(by_choices) if group.member_groups else group for group in ordered]
         for group in ordered:
             self._needed.update(group.required)
         nodes: dict[Candidate, NodeID] = {}
         for group in ordered:
             possible = list(filter(None, map(self._view.node, group.possible)))
-            if possible and (group.has_data or group.reasons):
+            if possible and (group.has_data or group.reasons or group.member_groups):
                 nodes[group] = node = self._best(group, possible)
                 self._room.take(group.usage, node)
-                self._chosen[node] += 1 if group.has_data or _wants_me(group) else 0
+                if group.member_groups:
+                    self._members[group] = (node,)
+                attracts = group.has_data and not group.member_groups
+                self._chosen[node] += 1 if attracts or _wants_me(group) else 0
         return nodes
 
     def _best(self, group: Candidate, nodes: list[Node]) -> NodeID:
         records = (self._record.group_of(m.name) for m in group.members if self._record)
         stored = [record for record in records if record is not None and record.is_settled]
         earlier = Counter(record.node_id for record in stored)
-        if group.reasons:
+        if group.reasons or group.member_groups:
             earlier.update(node for member in group.members for node in member.running)
         if Reason.LOOPBACK in group.reasons:
             group.left = next((r.left for r in stored if r.left in group.required), None)
@@ -64,6 +74,7 @@ class NodeChoice:
         holders = Counter(node for need in paths for node in need.holders)
         present = Counter(node for need in paths for node in need.present)
         wants_me = _wants_me(group)
+        peers, namesakes = self._peers(group)
 
         def rank(node: Node) -> tuple[object, ...]:
             return (
@@ -71,9 +82,11 @@ class NodeChoice:
                 -holders[node.id],
                 -present[node.id],
                 not (node.id in group.suitable and self._room.fits(group.usage, node.id)),
+                peers[node.id],
                 node.id != group.left,
                 -earlier[node.id],
                 -sum((need.path, node.id) in self._other_pins for need in paths),
+                namesakes[node.id],
                 wants_me and node.id != self._me,
                 -self._chosen[node.id],
                 -self._needed[node.id],
@@ -84,6 +97,27 @@ class NodeChoice:
             )
 
         return min(nodes, key=rank).id
+
+    def _peers(self, group: Candidate) -> tuple[Counter[NodeID], Counter[NodeID]]:
+        """Count the other members of a cluster by node: all, and those with a like name.
+
+        Like names, as of `master1` and `master2` among `data1` and `data2`, show one role.
+        """
+        stems = {member.group: stem(member.spec) for member in group.members if member.group}
+        peers, namesakes = Counter[NodeID](), Counter[NodeID]()
+        for other, nodes in self._members.items() if stems else ():
+            for member in other.members if other is not group else ():
+                if member.group in stems:
+                    peers.update(nodes)
+                    namesakes.update(nodes if stem(member.spec) == stems[member.group] else ())
+        return peers, namesakes
+
+
+def _present_nodes(group: Candidate) -> Collection[NodeID]:
+    """Return where a group counts until its node is chosen."""
+    if len(group.possible) == 1:
+        return group.possible
+    return {node for member in group.members for node in member.running} & group.possible
 
 
 def _wants_me(group: Candidate) -> bool:

@@ -7,7 +7,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
-from manager.apps.plan.placement.members import Member, members_of
+from manager.apps.plan.placement.member_notices import MemberReport
+from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
 from manager.apps.plan.placement.notices import group_notices
 from manager.apps.plan.placement.path_needs import PathNeed, path_needs
@@ -58,7 +59,7 @@ def with_placement(
         InvalidArgument: a changed service could not start with its host paths.
     """
     app, room = target.app.name, Room(view, plan.services)
-    members = members_of(view, target, plan.services)
+    members, groups = with_groups(view, target, members_of(view, target, plan.services))
     needs = path_needs(view, members, survey)
     grouping = Grouping(view, members, needs, room)
     nodes = NodeChoice(view, app, me, room).choose(dict.fromkeys(grouping.by_service.values()))
@@ -95,12 +96,24 @@ def with_placement(
     (notices if changes or is_news else details).extend(
         group_notices(view, members, grouping, nodes)
     )
+    plan = _with_members(
+        plan, [MemberReport(view, g, members, grouping, nodes) for g in groups]
+    )
     return replace(
         plan,
         placement_changes=changes,
         version_changes=(*plan.version_changes, *changes),
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),
+    )
+
+
+def _with_members(plan: DeployPlan, reports: Sequence[MemberReport]) -> DeployPlan:
+    return replace(
+        plan,
+        notices=(*plan.notices, *(one.notice() for one in reports if one.is_changed)),
+        details=(*plan.details, *(one.notice() for one in reports if not one.is_changed)),
+        warnings=(*plan.warnings, *filter(None, (one.warning() for one in reports))),
     )
 
 
