@@ -70,4 +70,6 @@ def _why_apart(
     where = (
         f"runs on {node_names(view, [nodes[group]])}" if group in nodes else "runs elsewhere"
     )
+    if member.group:
+        return f"{where} as a member of a cluster"
     return f"{where} because of constraints, data or lack of room"
