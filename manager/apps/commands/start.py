@@ -50,9 +50,8 @@ class Start:
         self._app = app
         writer = StartWriter(operations, clock, app)
         steps = _steps(view, app, names, restarts=restarts)
-        self._group = ServiceGroup(
-            view, writer, (ServiceRollout(step, view, writer, clock, timeout) for step in steps)
-        )
+        services = (ServiceRollout(step, view, writer, clock, timeout) for step in steps)
+        self._group = ServiceGroup(view, writer, clock, services)
         self._services = self._group.services
         self._verb = "restart" if restarts else "start"
         self._subject = ", ".join(f"{app}/{name}" for name in names) or app

@@ -118,7 +118,7 @@ class Driver:
             service = ServiceRollout(step, view, writer, self._clock, timeout)
             service.resume(state, gate, holds=rollout.services[step.spec.name].holds)
             services.append(service)
-        return ServiceGroup(view, writer, services)
+        return ServiceGroup(view, writer, self._clock, services)
 
     def _with_progress(self, stored: AppRollout) -> AppRollout:
         if (group := self._group) is None:

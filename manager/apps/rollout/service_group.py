@@ -8,11 +8,13 @@ from manager.apps.plan.canary.live_changes import (
     with_dependencies,
 )
 from manager.apps.rollout.address_budget import AddressBudget
+from manager.apps.rollout.member_turns import member_turns
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.specs.service_watch import Trouble
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.view import View
+from shoal.common.clock import Clock
 from shoal.model.canary.records import NOT_PROMOTED
 from shoal.model.rollouts import Phase
 
@@ -28,7 +30,11 @@ class ServiceGroup:
     """
 
     def __init__(
-        self, view: View, writer: ServiceWriter, services: Iterable[ServiceRollout]
+        self,
+        view: View,
+        writer: ServiceWriter,
+        clock: Clock,
+        services: Iterable[ServiceRollout],
     ) -> None:
         self._view = view
         self._writer = writer
@@ -40,6 +46,7 @@ class ServiceGroup:
         for name in needed:
             self.services[name].precedes_promotion = True
         self._deferred = deferred_services(steps, needed) if needed else set()
+        self._turns = member_turns(view, clock, self.services)
 
     async def advance(self) -> None:
         """Advance each service by one step. Safe to retry after `Unavailable`."""
@@ -49,7 +56,10 @@ class ServiceGroup:
         budget = AddressBudget(self._view, watched)
         self._writer.check_current()
         self._give_up_failed_hold()  # a new leader must know why a dependency rolls back
-        for name, service in self.services.items():
+        for turns in self._turns:
+            turns.look(is_busy=any(phase in _BUSY for phase in before))
+        down = {name for turns in self._turns for name in turns.down}
+        for name, service in sorted(self.services.items(), key=lambda s: s[0] not in down):
             if service.phase is not Phase.WAITING:
                 await service.advance(self.services, budget)
             elif self._awaits_promotion(name):
@@ -60,6 +70,7 @@ class ServiceGroup:
         self._give_up_failed_hold()
         phases = [service.phase for service in services]
         is_stuck = phases == before and not any(phase in _BUSY for phase in phases)
+        is_stuck = is_stuck and not any(turns.is_waiting for turns in self._turns)
         refused = [s for s in services if s.phase is Phase.WAITING and s.refusal]
         self.is_held = is_stuck and Phase.HELD in phases
         self.is_done = all(service.progress.done for service in services)
@@ -88,6 +99,10 @@ class ServiceGroup:
         if failed and all(map(self._is_unwritten, self._holding)):
             for service in self.services.values():
                 is_dependency = service.precedes_promotion and not service.holds
+                if service.phase is Phase.SUCCEEDED and any(
+                    turns.is_beside_busy_member(service) for turns in self._turns
+                ):
+                    continue
                 if is_dependency and is_undone_by_abort(self._view, service.step):
                     service.undo(f"{failed.name} {NOT_PROMOTED}")
 

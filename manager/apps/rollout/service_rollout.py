@@ -7,7 +7,7 @@ waiting -> watching -> succeeded
  '-> failed (a dependency has, or the write was refused)
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Set
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -69,6 +69,8 @@ class ServiceRollout:
         holds: its canary waits for `shoal promote`.
         awaits_canary: its spec may be written only after a canary.
         precedes_promotion: it is held, or a held service depends on it.
+        has_turn: asked before the write; the member of a cluster waits for the others.
+        running_peers: if it is a member that is down, those that it need not wait for.
     """
 
     def __init__(
@@ -83,7 +85,7 @@ class ServiceRollout:
         self._view = view
         self._writer = writer
         self._clock = clock
-        self._timeout = timeout
+        self.timeout = timeout
         self._wake = OldVersionWake(view, writer, clock)
         self._watch: ServiceWatch | None = None
         self._rolls_back_for: Trouble | None = None
@@ -98,6 +100,8 @@ class ServiceRollout:
         self.progress = Progress(kind="service", name=self.name, state="Waiting")
         self._gate: CanaryGate | None = None
         self.holds = self.awaits_canary = self.precedes_promotion = False
+        self.has_turn: Callable[[ServiceRollout], bool] = lambda _: True
+        self.running_peers: Set[str] = frozenset()
 
     def resume(self, state: StepState, gate: CanaryGate, *, holds: bool) -> None:
         """Continue from a stored state. An update begins with a canary, if it gets one."""
@@ -161,7 +165,8 @@ class ServiceRollout:
             return
         if self._gate is not None and self._is_canary_due(others):
             await self._advance_canary(self._gate)
-        if self.phase is Phase.WAITING and not self.awaits_canary and self._may_begin(others):
+        is_due = self.phase is Phase.WAITING and not self.awaits_canary
+        if is_due and self._may_begin(others) and self.has_turn(self):
             if budget.allows(self.step):
                 await self._begin()
                 budget.reserve(self.step)
@@ -221,6 +226,8 @@ class ServiceRollout:
             other = others[dependency.service]
             if other.phase is Phase.HELD and self._goes_before_promotion():
                 continue  # the old version of the other service is running
+            if other.phase is Phase.WAITING and dependency.service in self.running_peers:
+                continue  # the other member cannot stop before this one is back
             if other.phase is not Phase.FAILED:
                 if not (other.meets(dependency.condition) or self._may_join(other)):
                     awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
@@ -313,7 +320,7 @@ class ServiceRollout:
         self.phase, self.refusal = Phase.WATCHING, ""
 
     def _new_watch(self, service: Service) -> ServiceWatch:
-        return ServiceWatch(self._view, service, self._clock.now(), self._timeout)
+        return ServiceWatch(self._view, service, self._clock.now(), self.timeout)
 
     async def _check(self, budget: AddressBudget) -> None:
         self._follow_conversion()

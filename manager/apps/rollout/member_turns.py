@@ -1,0 +1,175 @@
+"""Lets the members of a cluster replace their tasks one at a time.
+
+The turn is derived from the phases and the tasks, so a new leader needs no record of it.
+"""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+
+from manager.apps.plan.planner import Action
+from manager.apps.rollout.service_rollout import ServiceRollout
+from manager.apps.specs.member_readiness import Presence, Presences, joining_time
+from manager.apps.specs.service_watch import Trouble
+from manager.member_groups import groups_of_specs
+from manager.view import View
+from shoal.common.clock import Clock
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.formats.wording import first_names
+from shoal.model.rollouts import Phase
+from shoal.model.spec.service import ServiceSpec
+
+PATIENCE = timedelta(seconds=60)
+"""How long a member waits for one that is down, once nothing else is going on."""
+_UNDER_WAY = (Phase.REMOVING, Phase.WATCHING)
+_NAMED = 5
+
+
+class MemberTurns:
+    """The turns within one member group. Call `look` before each pass over the services.
+
+    Members that the rollout creates take no part: they may need the others' new settings.
+
+    Attributes:
+        down: the members that have nothing to lose, and so go first.
+        is_waiting: a member waits for another one that the rollout does not watch.
+    """
+
+    def __init__(
+        self,
+        view: View,
+        clock: Clock,
+        members: Sequence[ServiceSpec],
+        services: Mapping[str, ServiceRollout],
+    ) -> None:
+        self._view = view
+        self._clock = clock
+        self._app = app_of(members[0].labels)
+        self._keys = {spec.name: short_name(spec) for spec in members}
+        self._steps = {name: services[name] for name in self._keys if name in services}
+        self._names = [
+            name for name in self._keys if name not in services or services[name].step.before
+        ]
+        self._majority = len(self._names) // 2 + 1
+        self._presences = Presences(view)
+        self._states: dict[str, Presence] = {}
+        self._goes_together = False
+        self._blocked_since: datetime | None = None
+        self.down: list[str] = []
+        self.is_waiting = False
+        for service in self._steps.values():
+            service.has_turn = self._has_turn
+
+    def look(self, *, is_busy: bool) -> None:
+        """Read the members' states. `is_busy`: some service of the rollout is under way."""
+        now, found = self._clock.now(), map(self._view.service_named, self._names)
+        self._states = dict.fromkeys(self._names, Presence.DOWN) | {
+            service.spec.name: self._presences.of(service, now) for service in found if service
+        }
+        self.down = [name for name, state in self._states.items() if state is Presence.DOWN]
+        running = self._states.keys() - self.down
+        for name, service in self._steps.items():
+            service.running_peers = running if name in self.down else set()
+        replaced = [name for name in self._under_way() if self._is_changed(name)]
+        # The one member whose turn it is does not make its group a broken one.
+        counted = running.union(replaced if len(replaced) == 1 else ())
+        is_broken = len(self._names) > 2 and len(counted) < self._majority
+        self._goes_together = is_broken or (self._goes_together and bool(replaced))
+        self.is_waiting = False
+        if is_busy:
+            self._blocked_since = None
+
+    def is_beside_busy_member(self, service: ServiceRollout) -> bool:
+        name = service.step.spec.name
+        return name in self._steps and any(other != name for other in self._under_way())
+
+    def _under_way(self) -> list[str]:
+        steps = self._steps
+        return [n for n in self._names if n in steps and steps[n].phase in _UNDER_WAY]
+
+    def _is_changed(self, name: str) -> bool:
+        return name in self._steps and self._steps[name].step.action is not Action.KEEP
+
+    def _has_turn(self, service: ServiceRollout) -> bool:
+        """Whether a service may be written now. If not, it shows why, or is given up."""
+        step = service.step
+        stops = step.action is Action.RECREATE or step.replaces_tasks
+        if not stops or step.spec.name in self.down:
+            return True
+        for name, other in self._steps.items():
+            if other.failure is not None and self._is_changed(name):
+                self._skip(service, other)
+                return False
+        if self._goes_together:
+            return True
+        others = [name for name in self._names if name != step.spec.name]
+        if busy := [name for name in self._under_way() if name in others]:
+            self._wait(service, busy, "be ready")
+        elif needed := self._needed():
+            self._wait(service, needed, "come back")
+            self.is_waiting = True
+            self._give_up_in_time(service, needed)
+        elif joining := [name for name in others if self._states[name] is Presence.JOINING]:
+            self._wait(service, joining, "rejoin")
+            self.is_waiting = True
+        else:
+            return True
+        return False
+
+    def _needed(self) -> list[str]:
+        """Return the members that are down, and without which no other one may stop."""
+        if len(self._names) - len(self.down) == self._majority:
+            return self.down
+        updated = (name for name in self.down if self._is_changed(name))
+        return [name for name in updated if self._steps[name].phase is Phase.SUCCEEDED]
+
+    def _wait(self, service: ServiceRollout, names: Sequence[str], what: str) -> None:
+        why = "members are updated one at a time"
+        service.show("Waiting", f"for {self._listed(names)} to {what}: {why}")
+
+    def _give_up_in_time(self, service: ServiceRollout, needed: Sequence[str]) -> None:
+        now = self._clock.now()
+        self._blocked_since = self._blocked_since or now
+        limit = (service.timeout or PATIENCE) + joining_time(service.step.spec)
+        if now - self._blocked_since < limit:
+            return
+        names, verb = self._listed(needed), "is" if len(needed) == 1 else "are"
+        service.fail(
+            Trouble(
+                f"{names} {verb} down, so stopping another member puts the majority at risk."
+                f" Bring {names} back and try again. To accept an outage instead, first run"
+                f" `{self._stop_command()}`"
+            )
+        )
+
+    def _skip(self, service: ServiceRollout, failed: ServiceRollout) -> None:
+        service.skip(f"member {failed.name} has failed, and the cluster needs the others")
+        if failed.failure is not None and failed.failure.task_id:
+            service.notices.append(
+                "members are updated one at a time. If the new version cannot run beside the"
+                f" old one, run `{self._stop_command()}` and try again: the cluster is down"
+                " meanwhile"
+            )
+
+    def _stop_command(self) -> str:
+        names = (f"{self._app}/{self._keys[name]}" for name in self._names)
+        return f"shoal app stop {' '.join(names)}"
+
+    def _listed(self, names: Sequence[str]) -> str:
+        return first_names([self._keys[name] for name in names], _NAMED)
+
+
+def member_turns(
+    view: View, clock: Clock, services: Mapping[str, ServiceRollout]
+) -> list[MemberTurns]:
+    """Return the turns of each member group that the app has after the rollout."""
+    steps = [service.step for service in services.values()]
+    if not any(step.before and step.action is not Action.KEEP for step in steps):
+        return []
+    present = view.services_of_app(app_of(steps[0].spec.labels))
+    specs = [service.spec for service in present if service.spec.name not in services]
+    specs += [step.spec for step in steps if step.action is not Action.REMOVE]
+    by_name = {spec.name: spec for spec in specs}
+    return [
+        MemberTurns(view, clock, [by_name[name] for name in group.services], services)
+        for group in groups_of_specs(view, specs)
+    ]

@@ -1,0 +1,301 @@
+"""Members of a cluster are spread over the nodes, and updated one at a time."""
+
+import asyncio
+from collections import Counter
+from datetime import timedelta
+
+from manager.apps.commands.start import Start
+from shoal.model.objects import TaskStatus
+from shoal.model.states import TaskState
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+from tests.unit.manager.apps.placed_apps import (
+    ALL,
+    app,
+    hosts,
+    loopback,
+    service,
+    set_availability,
+    volume,
+)
+from tests.unit.manager.apps.test_stored_rollouts import changing_leaders
+
+KV = ("kv1", "kv2", "kv3")
+CHECKED = {"healthcheck": {"test": ["CMD", "true"]}}
+NO_GROUP = {"x-shoal-cluster": False}
+
+
+def members(count=3, *, name="kv", release=1, data=True, shared=(), **more):
+    names = [f"{name}{number}" for number in range(1, count + 1)]
+    settings = {"PEERS": ",".join(names), "RELEASE": str(release)}
+    return {
+        one: service(*([volume(one)] if data else []), *shared, environment=settings, **more)
+        for one in names
+    }
+
+
+def checked(count=3, **more):
+    return app(**members(count, **CHECKED, **more))
+
+
+def nodes_of(shop, names=KV):
+    return Counter(node for name in names for node in hosts(shop, name))
+
+
+def warnings(shop):
+    return [line for line in shop.notices.splitlines() if line.startswith("warning: ")]
+
+
+def details(shop, name):
+    lines = (event.progress for event in shop.events if event.progress)
+    return [line.detail for line in lines if line.name == name]
+
+
+def releases(shop, names=KV):
+    specs = (shop.service(name).spec.task_template.container_spec for name in names)
+    return "".join(spec.env[-1].removeprefix("RELEASE=") for spec in specs)
+
+
+def watch_running(shop, names=KV):
+    """Return a list that gets the time and the running members, whenever those change."""
+    seen = []
+
+    def note(_):
+        tasks = {name: shop.memory.tasks_of_service(shop.service(name).id) for name in names}
+        up = {
+            name
+            for name, own in tasks.items()
+            if any(task.wanted and task.status.state is TaskState.RUNNING for task in own)
+        }
+        if not seen or seen[-1][1] != up:
+            seen.append((shop.manager.clock.now(), up))
+
+    shop.memory.listen(note)
+    return seen
+
+
+def fewest(seen):
+    return min(len(up) for _, up in seen)
+
+
+async def break_members(shop, *names):
+    """Let these members fail, now and whenever they start with their present settings."""
+    broken = [shop.service(name).spec.task_template for name in names]
+    failed = TaskStatus(state=TaskState.FAILED, err="task: non-zero exit (1)")
+    shop.start_fault = lambda task: failed if task.spec in broken else None
+    for name in names:
+        for task in shop.running(name):
+            await shop.report(shop.memory.task(task), failed)
+    await asyncio.sleep(20)
+
+
+async def restart(shop, *names):
+    shop.events = []
+
+    async def send(event):
+        shop.events.append(event)
+
+    manager = shop.manager
+    start = Start(manager.operations, manager.clock, APP, names, timedelta(), restarts=True)
+    await start.run(send)
+    return shop.events[-1].verdict
+
+
+@simulated
+async def test_members_get_a_node_each_and_the_plan_says_so(shop: AppCluster):
+    await shop.deploy(checked())
+    assert nodes_of(shop) == Counter(ALL)
+    assert "members of a cluster" in shop.notices
+    assert f"kv1 on {hosts(shop, 'kv1').pop()}" in shop.notices
+    assert "x-shoal-cluster: false" in shop.notices
+    assert not warnings(shop)
+    assert not (await shop.deploy(checked())).changed
+    assert not shop.notices
+
+
+@simulated
+async def test_two_groups_and_a_later_member_are_spread(shop: AppCluster):
+    sentinels = members(name="sentinel", data=False)
+    await shop.deploy(app(**members(2), **sentinels))
+    await shop.deploy(app(**members(3), **sentinels))
+    assert nodes_of(shop) == nodes_of(shop, sentinels) == Counter(ALL)
+
+
+@simulated
+async def test_loopback_ports_do_not_gather_members(shop: AppCluster):
+    services = members()
+    for port, one in enumerate(services.values(), 2379):
+        one["ports"] = loopback(port)
+    await shop.deploy(app(**services))
+    assert nodes_of(shop) == Counter(ALL)
+    assert "as a member of a cluster" in shop.notices
+
+
+@simulated
+async def test_too_few_nodes_are_used_evenly_with_a_warning(shop: AppCluster):
+    await set_availability(shop, "m2", "drain")
+    await shop.deploy(checked())
+    (crowded, count), _ = nodes_of(shop).most_common()
+    [warning] = warnings(shop)
+    assert count == 2
+    assert f"the loss of {crowded} takes the majority" in warning
+    assert "add a node" in warning
+
+
+@simulated
+async def test_five_members_on_three_nodes_need_no_warning(shop: AppCluster):
+    await shop.deploy(checked(5))
+    assert sorted(nodes_of(shop, members(5)).values()) == [1, 2, 2]
+    assert not warnings(shop)
+
+
+@simulated
+async def test_volumes_on_one_node_stay_and_the_warning_has_the_moves(shop: AppCluster):
+    await shop.deploy(checked(**NO_GROUP))
+    [home], tasks = hosts(shop, *KV), [shop.running(name) for name in KV]
+    await shop.deploy(checked())
+    assert [shop.running(name) for name in KV] == tasks
+    [warning] = warnings(shop)
+    first, second = sorted(set(ALL) - {home})
+    assert f"`shoal volume move shop_kv2 --to {second}`" in warning
+    assert f"`shoal volume move shop_kv3 --to {first}`" in warning
+    await shop.deploy(checked(release=2))
+    assert hosts(shop, *KV) == {home}
+
+
+@simulated
+async def test_constraints_and_a_shared_volume_win(shop: AppCluster):
+    await shop.deploy(app(**members(on="m2"), **members(name="es", shared=[volume("certs")])))
+    assert hosts(shop, *KV) == {"m2"}
+    assert len(hosts(shop, "es1", "es2", "es3")) == 1
+    of_es, of_kv = warnings(shop)
+    assert "volume shop_certs" in of_es
+    assert "constraints" in of_kv
+    assert "volume move" not in of_es + of_kv
+
+
+@simulated
+async def test_member_without_volume_avoids_its_peers_when_it_moves(shop: AppCluster):
+    await shop.deploy(app(**members(2, data=False)))
+    [free] = set(ALL) - hosts(shop, "kv1", "kv2")
+    busy = service(on=free, image="other", deploy={"replicas": 5})
+    await shop.deploy(app(**members(2, data=False), busy=busy))
+    await set_availability(shop, hosts(shop, "kv1").pop(), "drain")
+    assert hosts(shop, "kv1") == {free}
+
+
+@simulated
+async def test_members_without_volumes_spread_again_with_their_next_tasks(shop: AppCluster):
+    await set_availability(shop, "m2", "drain")
+    await shop.deploy(checked(data=False))
+    await set_availability(shop, "m2", "active")
+    assert not (await shop.deploy(checked(data=False))).changed
+    assert "--force-recreate" in warnings(shop)[0]
+    await shop.deploy(checked(data=False, release=2))
+    assert nodes_of(shop) == Counter(ALL)
+
+
+@simulated
+async def test_replicas_with_a_volume_each_are_spread_and_start_together(shop: AppCluster):
+    document = app(kv=service(volume("data"), image="slow", deploy={"replicas": 3}))
+    document["volumes"]["data"] = {"name": "kv-{{.Task.Slot}}"}
+    started = shop.manager.clock.now()
+    assert (await shop.deploy(document)).succeeded
+    assert hosts(shop, "kv") == set(ALL)
+    assert shop.manager.clock.now() - started < timedelta(seconds=45)
+
+
+@simulated
+async def test_members_start_together_and_are_replaced_one_at_a_time(shop: AppCluster):
+    started = shop.manager.clock.now()
+    await shop.deploy(checked(image="slow"))
+    assert shop.manager.clock.now() - started < timedelta(seconds=45)
+    seen = watch_running(shop)
+    assert (await shop.deploy(checked(image="slow", release=2))).succeeded
+    assert "for kv2 to be ready: members are updated one at a time" in details(shop, "kv3")
+    assert (await shop.rollback()).succeeded
+    assert (await shop.deploy(checked(image="slow"), force_recreate=True)).succeeded
+    assert (await restart(shop)).succeeded
+    assert fewest(seen) == 2
+    assert sum(len(up) == 2 for _, up in seen) == 12
+
+
+@simulated
+async def test_new_leaders_keep_to_one_member_at_a_time(shop: AppCluster):
+    await shop.deploy(checked(5))
+    seen = watch_running(shop, members(5))
+    async with changing_leaders(shop, 0.3):
+        assert (await shop.deploy(checked(5, release=2))).succeeded
+    assert fewest(seen) == 4
+
+
+@simulated
+async def test_pair_is_updated_one_at_a_time(shop: AppCluster):
+    await shop.deploy(checked(2))
+    seen = watch_running(shop, KV[:2])
+    assert (await shop.deploy(checked(2, release=2))).succeeded
+    assert fewest(seen) == 1
+
+
+@simulated
+async def test_member_without_health_check_gets_time_to_rejoin(shop: AppCluster):
+    await shop.deploy(app(**members()))
+    assert "health check" in shop.notices
+    await asyncio.sleep(60)
+    seen = watch_running(shop)
+    await shop.deploy(app(**members(release=2)))
+    back = next(at for at, up in seen[2:] if len(up) == 3)
+    next_stop = next(at for at, up in seen if "kv2" not in up)
+    assert next_stop - back >= timedelta(seconds=29)
+
+
+@simulated
+async def test_failed_member_stops_the_others(shop: AppCluster):
+    await shop.deploy(checked())
+    seen = watch_running(shop)
+    verdict = await shop.deploy(checked(image="crash", release=2))
+    assert "kv1 failed; not deployed because of that: kv2" in verdict.summary
+    assert "member kv1 has failed" in details(shop, "kv3")[-1]
+    assert "shoal app stop shop/kv1 shop/kv2 shop/kv3" in shop.notices
+    assert (releases(shop), fewest(seen)) == ("111", 2)
+
+
+@simulated
+async def test_member_that_is_down_goes_first_even_if_it_depends_on_a_peer(shop: AppCluster):
+    def document(release):
+        services = members(release=release, **CHECKED)
+        services["kv3"]["depends_on"] = {"kv1": {"condition": "service_healthy"}}
+        return app(**services)
+
+    await shop.deploy(document(1))
+    await break_members(shop, "kv3")
+    seen = watch_running(shop)
+    assert (await shop.deploy(document(2))).succeeded
+    assert (releases(shop), fewest(seen)) == ("222", 2)
+
+
+@simulated
+async def test_last_member_of_the_majority_is_not_stopped(shop: AppCluster):
+    await shop.deploy(checked())
+    await break_members(shop, "kv3")
+    tasks = shop.running("kv1")
+    [failure] = (await restart(shop, "kv1")).failures
+    assert "kv3 is down" in failure.message
+    assert "`shoal app stop shop/kv1 shop/kv2 shop/kv3`" in failure.message
+    assert shop.running("kv1") == tasks
+
+
+@simulated
+async def test_group_without_a_majority_is_repaired_together(shop: AppCluster):
+    await shop.deploy(checked(image="slow"))
+    await break_members(shop, "kv2", "kv3")
+    started = shop.manager.clock.now()
+    assert (await shop.deploy(checked(image="slow", release=2))).succeeded
+    assert shop.manager.clock.now() - started < timedelta(seconds=45)
+
+
+@simulated
+async def test_key_lets_one_deploy_update_all_at_once(shop: AppCluster):
+    await shop.deploy(checked())
+    seen = watch_running(shop)
+    await shop.deploy(checked(release=2, **NO_GROUP))
+    assert fewest(seen) == 0
