@@ -8,12 +8,14 @@ through a shared `env_file`, unrelated services name each other too.
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from shoal.model.apps.member_label import NO_GROUP, declared_group
 from shoal.model.apps.member_settings import (
     Mention,
     Setting,
+    config_setting,
     host_names,
     mentions_in,
     settings_of,
@@ -31,20 +33,23 @@ _RANKS = "primary|secondary|master|slave|replica|standby|leader|follower|arbiter
 _ORDINAL = re.compile(rf"[a-z]|one|two|three|four|five|node|{_RANKS}")
 _AS_SOURCE = re.compile(r"replicaof|slaveof|replicate.from|basebackup|primary_conninfo")
 _AS_PEER = re.compile(
-    r"join|seed|peer|cluster|routes|gcomm|quorum|voters|members|partner|raft|gossip|ensemble"
+    r"join|(?<!db:)seed|peer|cluster|routes|gcomm|quorum|voters|members|partner|(?<![a-z])k?raft"
+    r"|gossip|ensemble"
 )
 _AS_LEADER = re.compile(r"master|primary|leader|replicat|upstream")
 _AS_OWN_ADDRESS = re.compile(r"advertis|connect_address|broadcast")
-_FOLLOWS = re.compile(r"replica|slave|standby|secondary")
+_FOLLOWS = re.compile(r"(?<![a-z])(replica|slave|standby|secondary)(?![a-z])")
 _SETS_UP = re.compile(r"initiate|cluster\W+create|add_?node|join_cluster|addinstance")
 _STANDS_ALONE = re.compile(r"single-node|rs\.initiate")
 _HELPER = re.compile(r"init|setup|creat|migrat|backup|client|(\b|_)(cli|tools?)(\b|_)")
 _CLUSTER_SETTING = re.compile(
     r"(replset(?:name)?|replica_set_(?:name|key)|patroni_scope|^scope|erlang_cookie"
     r"|cluster[._-](?:name|id|token)|cluster[_-]enabled(?=\W+yes)|zookeeper[._]connect"
-    r"|replication_group_name)[\"']?[ \t=:]+[\"']?([^\s\"']+)",
+    r"|replication_group_name)[\"']?[ \t=:]++[\"']?([^\s\"']+)",
     re.MULTILINE,
 )
+_MAX_MENTIONS = 100
+"""For each setting. The leader derives groups too, so no file may take long."""
 _SENTINEL = "sentinel"
 
 
@@ -150,13 +155,18 @@ class _App:
     """The settings of all services, and whom they name."""
 
     def __init__(self, specs: Sequence[ServiceSpec], configs: Mapping[str, bytes]) -> None:
-        self.settings = {spec.name: settings_of(spec, configs) for spec in specs}
+        read = {name: config_setting(data) for name, data in configs.items()}
+        self.settings = {spec.name: settings_of(spec, read) for spec in specs}
+        self._found: dict[tuple[Setting, re.Pattern[str]], list[object]] = {}
         owners = defaultdict[str, list[str]](list)
         for spec in specs:
             for name in host_names(spec):
                 owners[name].append(spec.name)
         distinct = {setting for own in self.settings.values() for setting in own}
-        self.mentions = {setting: list(mentions_in(setting, owners)) for setting in distinct}
+        self.mentions = {
+            setting: list(islice(mentions_in(setting, owners), _MAX_MENTIONS))
+            for setting in distinct
+        }
         self.setups = {
             setting: named
             for setting, named in self.mentions.items()
@@ -167,8 +177,13 @@ class _App:
         for setting in self.settings[service]:
             yield from self.mentions[setting]
 
-    def says(self, service: str, pattern: re.Pattern[str]) -> bool:
-        return any(pattern.search(f"{key}={text}") for key, text in self.settings[service])
+    def says(self, service: str, pattern: re.Pattern[str]) -> list[object]:
+        """Return the matches in a service's settings. Shared settings are searched once."""
+        for setting in self.settings[service]:
+            if (setting, pattern) not in self._found:
+                found = pattern.findall("=".join(filter(None, setting)))
+                self._found[setting, pattern] = found[:_MAX_MENTIONS]
+        return [one for own in self.settings[service] for one in self._found[own, pattern]]
 
 
 class _Candidates:
@@ -227,8 +242,7 @@ class _Candidates:
         mentions = list(app.named_by(name))
         others = frozenset(mention.service for mention in mentions) - {name}
         if others or not app.says(name, _STANDS_ALONE):
-            for key, text in app.settings[name]:
-                yield from _CLUSTER_SETTING.findall(f"{key}={text}" if key else text)
+            yield from app.says(name, _CLUSTER_SETTING)
         is_announced = any(
             m.service == name and m.has_port and _AS_OWN_ADDRESS.search(m.context)
             for m in mentions
@@ -264,8 +278,8 @@ class _Candidates:
             return True
         if is_list and have_data and setting.key and mention.has_port:
             return True
-        return (
-            not is_shared
-            and _AS_LEADER.search(mention.context) is not None
-            and (have_data or self._app.says(name, _FOLLOWS))
-        )
+        if is_shared or not _AS_LEADER.search(mention.context):
+            return False
+        # A "master" may also be another part of the program, as with SeaweedFS or Spark.
+        follows = _FOLLOWS.search(name.lower()) or self._app.says(name, _FOLLOWS)
+        return bool(follows) or (have_data and "primary" in mention.context)

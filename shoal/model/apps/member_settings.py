@@ -1,6 +1,7 @@
 """Reads what a service's variables, command and configs say about other services. Pure."""
 
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -19,6 +20,8 @@ _NO_PEERS = re.compile(r"no_proxy|allowed|trusted|cors|origins|(user(name)?|pass
 _USER_OPTION = re.compile(r"(\s-[ud]|user(name)?|dbname|\bexec|\bgosu)[ =]$")
 _MAX_CONFIG_BYTES = 128 * 1024
 _MAX_RANGE = 64
+_MAX_RANGES = 16
+_MAX_REPEATS = 8
 _CONTEXT = 120
 
 
@@ -37,18 +40,25 @@ class Mention(NamedTuple):
     has_port: bool
 
 
-def settings_of(spec: ServiceSpec, configs: Mapping[str, bytes]) -> list[Setting]:
-    """Return a service's settings. `configs` has contents by name."""
+def config_setting(data: bytes) -> Setting:
+    """Return the start of a config, without its comments."""
+    return _text_setting(data[:_MAX_CONFIG_BYTES].decode(errors="replace"))
+
+
+def _text_setting(text: str) -> Setting:
+    return Setting("", _COMMENT.sub("", text).lower())
+
+
+def settings_of(spec: ServiceSpec, configs: Mapping[str, Setting]) -> list[Setting]:
+    """Return a service's settings. `configs` has those of configs by name."""
     container = spec.task_template.container_spec or ContainerSpec()
     variables = (entry.lower().partition("=") for entry in container.env)
     found = [Setting(key, value) for key, _, value in variables if not _NO_PEERS.search(key)]
     check = container.healthcheck.test if container.healthcheck else ()
-    texts = [" ".join((*container.command, *container.args)), " ".join(check)]
-    texts += (
-        configs.get(config.config_name, b"")[:_MAX_CONFIG_BYTES].decode(errors="replace")
-        for config in container.configs
-    )
-    return found + [Setting("", _COMMENT.sub("", text).lower()) for text in texts if text]
+    commands = ((*container.command, *container.args), check)
+    found += (_text_setting(" ".join(words)) for words in commands if words)
+    names = (config.config_name for config in container.configs)
+    return found + [configs[name] for name in names if name in configs]
 
 
 def host_names(spec: ServiceSpec) -> set[str]:
@@ -62,15 +72,23 @@ def host_names(spec: ServiceSpec) -> set[str]:
 
 def mentions_in(setting: Setting, owners: Mapping[str, list[str]]) -> Iterator[Mention]:
     """Yield the services that a setting names. `owners` has the services of each host name."""
-    text = _RANGE.sub(_expanded, setting.text) if "{" in setting.text else setting.text
+    text = (
+        _RANGE.sub(_expanded, setting.text, _MAX_RANGES)
+        if "{" in setting.text
+        else setting.text
+    )
+    seen = Counter[str]()
     for match in _HOST.finditer(text):
         host = match[0].rstrip(".").removeprefix("tasks.")
-        for service in owners.get(host) or owners.get(host.partition(".")[0], ()):
-            before = text[max(0, match.start() - _CONTEXT) : match.start()]
-            if _USER_OPTION.search(before) or not (before or setting.key):
-                continue  # `pg_isready -U postgres`, or the program itself
-            has_port = text[match.end() : match.end() + 1] == ":"
-            yield Mention(service, f"{setting.key} {before}", has_port)
+        services = owners.get(host) or owners.get(host.partition(".")[0])
+        if not services or seen[host] >= _MAX_REPEATS:
+            continue
+        before = text[max(0, match.start() - _CONTEXT) : match.start()]
+        if _USER_OPTION.search(before[-12:]) or not (before or setting.key):
+            continue  # `pg_isready -U postgres`, or the program itself
+        seen[host] += 1
+        has_port = text[match.end() : match.end() + 1] == ":"
+        yield from (Mention(name, f"{setting.key} {before}", has_port) for name in services)
 
 
 def _expanded(match: re.Match[str]) -> str:

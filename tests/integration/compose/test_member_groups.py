@@ -1,6 +1,8 @@
 """Which services of a Compose file are members of a cluster, and `x-shoal-cluster`."""
 # ruff: noqa: E501 - each service is one line of YAML
 
+import time
+
 import pytest
 from msgspec.structs import replace
 
@@ -9,8 +11,10 @@ from manager.apps.compose.conversion import convert
 from shoal.model.apps.member_groups import member_groups
 from shoal.model.apps.member_label import declared_group
 from shoal.model.errors import InvalidArgument
+from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_domain_key import compose, load
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+from tests.unit.manager.apps.test_members import fewest, watch_running
 
 DATA = "volumes: ['@:/data']"
 
@@ -166,6 +170,8 @@ OTHERS = {
     | each("kv2", "image: kv, network_mode: 'service:kv1'"),
     "workers": each("worker1 worker2", "image: app, environment: {NAME: '@', QUEUE: redis}")
     | each("redis", "image: redis"),
+    "parts of one program": each("master", f"image: weed, {DATA}")
+    | each("filer", f"image: weed, {DATA}, command: 'filer -master=master:9333'"),
     "a group of one": each("a", "image: one, x-shoal-cluster: store"),
 }  # fmt: skip
 
@@ -219,3 +225,26 @@ async def test_changed_key_restarts_no_task_and_survives_the_editor(shop: AppClu
 
     assert edited(project.written, "kv") == edited(None, "kv") == "kv"
     assert edited(project.written, "false") == "false"
+
+
+@with_app
+async def test_members_named_by_a_stored_variable_get_a_new_value_in_turn(app: SettingsApp):
+    member = "{image: kv, volumes: ['@:/data'], environment: [PEERS, LEVEL]}"
+    services = ", ".join(
+        f"{name}: {text}" for name, text in each("kv1 kv2 kv3", member).items()
+    )
+    await app.deploy(f"services: {{{services}}}\nvolumes: {{kv1: , kv2: , kv3: }}")
+    await app.set(PEERS="kv1,kv2,kv3")
+    seen = watch_running(app.cluster)
+    assert (await app.set(LEVEL="debug")).succeeded
+    assert fewest(seen) == 2
+
+
+@pytest.mark.parametrize("text", ["some.word = 1\n", "s1 ", "s{1...99} ", "a", " ", "\n"])
+def test_large_config_of_many_services_is_read_quickly(text):
+    services = {f"s{n}": {"image": "x", "configs": [{"source": "c"}]} for n in range(200)}
+    content = text * (400_000 // len(text)) + "."
+    app = convert(APP, {"services": services, "configs": {"c": {"content": content}}}, {}, {})
+    specs, started = [service.spec for service in app.services.values()], time.process_time()
+    member_groups(specs, {config.name: config.data for config in app.configs})
+    assert time.process_time() - started < 2
