@@ -143,7 +143,15 @@ class MemberTurns:
 
     def _skip(self, service: ServiceRollout, failed: ServiceRollout) -> None:
         service.skip(f"member {failed.name} has failed, and the cluster needs the others")
-        if failed.failure is not None and failed.failure.task_id:
+        if failed.failure is None or not failed.failure.task_id:
+            return
+        if not failed.failure.node:
+            service.notices.append(
+                f"members are updated one at a time, and {failed.name} has no node. Bring it"
+                " back and try again. To accept an outage instead, first run"
+                f" `{self._stop_command()}`"
+            )
+        else:
             service.notices.append(
                 "members are updated one at a time. If the new version cannot run beside the"
                 f" old one, run `{self._stop_command()}` and try again: the cluster is down"

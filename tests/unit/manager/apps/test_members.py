@@ -3,11 +3,14 @@
 import asyncio
 from collections import Counter
 from datetime import timedelta
+from itertools import pairwise
 
-from manager.apps.commands.start import Start
+from manager.apps.specs.readiness import IN_PROGRESS, update_state
+from shoal.model.api.canaries import CanaryOptions
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
+from tests.unit.manager.apps.app_cluster import AppCluster, simulated
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 from tests.unit.manager.apps.placed_apps import (
     ALL,
     app,
@@ -17,7 +20,8 @@ from tests.unit.manager.apps.placed_apps import (
     set_availability,
     volume,
 )
-from tests.unit.manager.apps.test_stored_rollouts import changing_leaders
+from tests.unit.manager.apps.test_stop_and_start import restart, stop
+from tests.unit.manager.apps.test_stored_rollouts import changing_leaders, leave
 
 KV = ("kv1", "kv2", "kv3")
 CHECKED = {"healthcheck": {"test": ["CMD", "true"]}}
@@ -86,18 +90,6 @@ async def break_members(shop, *names):
         for task in shop.running(name):
             await shop.report(shop.memory.task(task), failed)
     await asyncio.sleep(20)
-
-
-async def restart(shop, *names):
-    shop.events = []
-
-    async def send(event):
-        shop.events.append(event)
-
-    manager = shop.manager
-    start = Start(manager.operations, manager.clock, APP, names, timedelta(), restarts=True)
-    await start.run(send)
-    return shop.events[-1].verdict
 
 
 @simulated
@@ -299,3 +291,69 @@ async def test_key_lets_one_deploy_update_all_at_once(shop: AppCluster):
     seen = watch_running(shop)
     await shop.deploy(checked(release=2, **NO_GROUP))
     assert fewest(seen) == 0
+
+
+@simulated
+async def test_stopped_members_start_together_with_the_new_version(shop: AppCluster):
+    await shop.deploy(checked(image="slow"))
+    await stop(shop, *KV)
+    started = shop.manager.clock.now()
+    assert (await shop.deploy(checked(image="slow", release=2))).succeeded
+    assert shop.manager.clock.now() - started < timedelta(seconds=45)
+
+
+@simulated
+async def test_later_deploy_waits_for_the_member_that_an_earlier_one_replaces(shop: AppCluster):
+    await shop.deploy(checked(5, image="slow"))
+    seen = watch_running(shop, members(5))
+    await leave(shop, checked(5, image="slow", release=2))
+    await asyncio.sleep(45)
+    assert (await shop.deploy(checked(5, image="slow", release=3))).succeeded
+    assert fewest(seen) == 4
+
+
+@simulated
+async def test_chain_of_dependencies_grows_and_shrinks(shop: AppCluster):
+    def chain(count):
+        services = members(count, **CHECKED)
+        for earlier, name in pairwise(services):
+            services[name]["depends_on"] = {earlier: {"condition": "service_started"}}
+        return app(**services)
+
+    await shop.deploy(chain(3))
+    seen = watch_running(shop)
+    assert (await shop.deploy(chain(5))).succeeded
+    assert (await shop.deploy(chain(3), remove_orphans=True)).succeeded
+    assert fewest(seen) == 2
+
+
+@with_canaries
+async def test_members_take_turns_before_and_after_an_aborted_hold(cluster: CanaryCluster):
+    def document(release):
+        waits = {name: {"condition": "service_started"} for name in KV}
+        front = web(f"web:{release}", volumes=[], depends_on=waits)
+        return app(**members(release=release, data=False), web=front)
+
+    shop = cluster.shop
+    await shop.deploy(document(1))
+    assert (await shop.deploy(document(2), canary=CanaryOptions(preview=True))).is_held
+    assert releases(shop) == "222"
+    at_once = []
+    shop.memory.listen(
+        lambda _: at_once.append(sum(update_state(shop.service(n)) in IN_PROGRESS for n in KV))
+    )
+    await cluster.decide("abort")
+    assert (releases(shop), max(at_once)) == ("111", 1)
+
+
+@simulated
+async def test_member_without_a_node_keeps_the_others_until_they_are_stopped(shop: AppCluster):
+    await shop.deploy(checked())
+    await set_availability(shop, hosts(shop, "kv3").pop(), "drain")
+    assert not (await shop.deploy(checked(release=2))).succeeded
+    assert "kv3 has no node" in shop.notices
+    assert releases(shop, KV[:2]) == "11"
+    await stop(shop, *KV)
+    await shop.deploy(checked(release=2))
+    assert releases(shop, KV[:2]) == "22"
+    assert shop.running("kv1")
