@@ -70,7 +70,7 @@ def plan_volumes(
     volumes: list[RestoredVolume] = []
     for pairs in groups.values():
         homes = (target.node_id for _, target in pairs if not is_homeless(view, target))
-        volumes += placed(draft, pairs, next(homes, node))
+        volumes += placed(draft, pairs, next(homes, node), tuple(volumes))
     return Restoration(tuple(volumes), tuple(_omissions(draft, definition, needed)))
 
 

@@ -1,6 +1,7 @@
 """Finds the volume that a snapshot replaces, and the node on which it is restored. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -9,6 +10,7 @@ from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
 from manager.backup.volumes.volume_users import services_using
 from manager.control.lookup import find_node
+from manager.member_groups import groups_of_app
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
@@ -87,9 +89,16 @@ def is_homeless(view: View, volume: AppVolume) -> bool:
 
 
 def placed(
-    view: View, pairs: Sequence[tuple[Saved, AppVolume]], wanted: str
+    view: View,
+    pairs: Sequence[tuple[Saved, AppVolume]],
+    wanted: str,
+    earlier: Iterable[RestoredVolume] = (),
 ) -> Iterator[RestoredVolume]:
-    """Give each volume its node. Volumes that were on one node stay together."""
+    """Give each volume its node. Volumes that were on one node stay together.
+
+    `earlier` are the volumes that the same restore has placed already.
+    """
+    chosen = {volume.volume: volume.node_id for volume in earlier}
     nodes: dict[NodeID, Node] = {}
     taken = {(c.volume, c.node_id) for c in view.all_keyed(VolumeClaim)}
     for saved, target in pairs:
@@ -108,7 +117,8 @@ def placed(
         if is_homeless(view, target):
             if target.node_id not in nodes:
                 group = [other for _, other in pairs if other.node_id == target.node_id]
-                node = nodes[target.node_id] = _choose(view, group, taken, wanted)
+                node = nodes[target.node_id] = _choose(view, group, taken, wanted, chosen)
+                chosen |= {other.volume: node.id for other in group}
                 taken |= {(other.volume, node.id) for other in group}
             restored = replace(
                 restored,
@@ -120,8 +130,25 @@ def placed(
         yield restored
 
 
+def _nodes_of_peers(
+    view: View, app: str, services: set[str], homes: Mapping[str, NodeID]
+) -> Counter[NodeID]:
+    """Count by node the other members of these services' clusters; `homes` is by volume."""
+    groups = (g for g in groups_of_app(view, app) if services.intersection(g.services))
+    peers = (view.service_named(name) for g in groups for name in set(g.services) - services)
+    return Counter(
+        node
+        for peer in filter(None, peers)
+        for node in {homes[m.source] for m in volume_mounts(peer.spec) if m.source in homes}
+    )
+
+
 def _choose(
-    view: View, group: Sequence[AppVolume], taken: set[tuple[str, NodeID]], wanted: str
+    view: View,
+    group: Sequence[AppVolume],
+    taken: set[tuple[str, NodeID]],
+    wanted: str,
+    chosen: Mapping[str, NodeID],
 ) -> Node:
     """Pick a node on which the volumes' services can run, near the app's other data."""
     services = {s.id: s for volume in group for s in services_using(view, volume.volume)}
@@ -129,6 +156,10 @@ def _choose(
     own = volumes_of_app(view, group[0].app)
     names = {service.spec.name for service in linked}
     related = {volume.node_id for volume in own if names & {*volume.services}}
+
+    peers = _nodes_of_peers(
+        view, group[0].app, names, {v.volume: v.node_id for v in own} | {**chosen}
+    )
 
     def obstacle(node: Node) -> str:
         if not node.is_connected:
@@ -148,6 +179,7 @@ def _choose(
         return (
             bool(obstacle(node)),
             node.id not in {*related, *pins},
+            peers[node.id],
             any(volume.volume in report_of(view, node.id).local for volume in group),
             all(volume.node_id != node.id for volume in own),
             node.role is NodeRole.MANAGER,

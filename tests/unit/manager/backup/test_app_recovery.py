@@ -419,3 +419,18 @@ async def test_docker_stack_keeps_its_spec_and_each_replica_its_volume(
         assert new.apps.cluster.service("web").spec == before
         for volume in ("shop_data1", "shop_data2"):
             assert new.apps.content(volume) == f"in {volume}"
+
+
+@with_place
+async def test_members_of_a_cluster_are_restored_on_different_nodes(place) -> None:
+    names = ("kv1", "kv2", "kv3")
+    settings = "image: app, environment: {PEERS: 'kv1,kv2,kv3'}"
+    services = ", ".join(f"{name}: {{{settings}, volumes: ['{name}:/data']}}" for name in names)
+    async with defined_apps(place) as old:
+        compose = f"services: {{{services}}}\nvolumes: {{kv1: {{}}, kv2: {{}}, kv3: {{}}}}"
+        await old.deploy(compose, **{f"shop_{name}": name for name in names})
+        await old.schedule()
+    place.hand_over()
+    async with defined_apps(place) as new:
+        assert (await new.recover()).succeeded
+        assert len({new.apps.home(f"shop_{name}") for name in names}) == len(names)
