@@ -19,7 +19,7 @@ import msgspec
 from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
 from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
-from manager.orchestration.scheduler.path_pins import written_paths
+from manager.orchestration.scheduler.path_pins import placement_of, written_paths
 from manager.orchestration.scheduler.pipeline import (
     ENOUGH_NODES,
     explain,
@@ -39,6 +39,7 @@ from manager.serving import awaits_successor, is_down
 from manager.sidecars import shares_namespaces
 from manager.start_failures import avoided_nodes
 from manager.view import View
+from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.constraints import without_constraints
 from shoal.model.ids import IdSource, NodeID, ServiceID
@@ -185,6 +186,8 @@ class SchedulingPass:
                 yield from self._check_own_node(task, demand, filters, tasks_per_node)
         if not free:
             return
+        if self._is_planned(first):
+            free.sort(key=lambda task: task.slot)
 
         def place(some: Sequence[Task], checks: Sequence[Filter]) -> Iterable[Group]:
             if has_local_data(self._view, first):
@@ -356,6 +359,8 @@ class SchedulingPass:
         """Return the sort key of nodes for these tasks; the best node comes first."""
         group = (task.service_id, task.spec_version)
         load, service = self._load, task.service_id
+        app = app_of(task.service_spec.labels) if self._is_planned(task) else ""
+        ignored = [other.id for other in self._view.services_of_app(app)] if app else ()
 
         def rank(node: Node) -> Rank:
             if group not in self._failed:
@@ -366,11 +371,19 @@ class SchedulingPass:
                 failed if failed >= MANY_FAILURES else 0,
                 own - leaving.get(node.id, 0),
                 own,
-                load.tasks(node.id),
+                load.tasks(node.id) - sum(load.tasks_of(node.id, other) for other in ignored),
                 node.id,
             )
 
         return rank
+
+    def _is_planned(self, task: Task) -> bool:
+        """Whether a dry run has named the task's node, as that of a new volume.
+
+        The choice then must not depend on the order in which the app's tasks are placed.
+        """
+        has_plan = placement_of(self._view, task.service_spec) is not None
+        return has_plan and bool(pinned_volumes(self._view, task))
 
     def _recent_failures(self, task: Task) -> dict[NodeID, int]:
         """Return how many tasks of this service version failed recently, by node."""
