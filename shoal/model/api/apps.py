@@ -134,6 +134,24 @@ class PlannedChange(SwarmJSON, frozen=True, kw_only=True):
     obstacles: tuple[str, ...] = ()
 
 
+class PlannedVolume(SwarmJSON, frozen=True, kw_only=True):
+    """A volume that the services of a plan mount.
+
+    Attributes:
+        action: `create` if some node gets it as a new volume, otherwise `keep`.
+        nodes: the nodes to which it pins tasks; of a replicated volume, the primary.
+        path: the path of the project that it backs, if any.
+        details: all of that in words, for a person.
+    """
+
+    name: str
+    action: str
+    nodes: tuple[str, ...] = ()
+    services: tuple[str, ...] = ()
+    path: str = ""
+    details: str = ""
+
+
 class Plan(SwarmJSON, frozen=True, kw_only=True):
     """What a deploy would do.
 
@@ -143,6 +161,7 @@ class Plan(SwarmJSON, frozen=True, kw_only=True):
     """
 
     changes: tuple[PlannedChange, ...] = ()
+    volumes: tuple[PlannedVolume, ...] = ()
     notices: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
