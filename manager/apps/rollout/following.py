@@ -28,6 +28,7 @@ from manager.apps.volumes.bind_notices import left_out_notices
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.apps.volumes.image_volumes import image_volume_notices
 from manager.apps.volumes.seed_states import volume_states
+from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
@@ -52,6 +53,7 @@ class Follower:
     Attributes:
         notices: those of the request's plan. They come first, and then the lines in `objects`.
         has_work: false if the request was a change of settings that affects no service.
+        volumes: gives the last lines, about the volumes that the rollout has created.
         email: the request's address for certificates. If the rollout has not used it, as for a
             deployer, the verdict leaves the check to the client.
     """
@@ -77,6 +79,7 @@ class Follower:
         self._check: RolloutCheck | None = None
         self.email = ""
         self.has_work = True
+        self.volumes: VolumeRows | None = None
 
     @property
     def rollout(self) -> AppRollout | None:
@@ -112,6 +115,8 @@ class Follower:
             )
             result = RolloutResult(succeeded=False, summary=summary)
         verdict = self._verdict(result)
+        for line in self.volumes.progress(self._memory) if self.volumes else ():
+            await send(DeployEvent(progress=line))
         for notice in await image_volume_notices(self._memory, self._steps(), self._ask_agent):
             await send(DeployEvent(notice=notice))
         for notice in await self._left_out_notices():
