@@ -46,6 +46,7 @@ from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
 from manager.apps.volumes.volume_options import changed_volumes
+from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
 from manager.keyed_kinds import PLAN_INPUTS, records_of
@@ -225,8 +226,15 @@ class Deployer:
         binds = intent.binds.details if isinstance(intent, Deploy) else ()
         notices = (*intent.app.notices, *binds, *plan.notices, *details)
         notices = warnings_last((*notices, *warning_notices(plan.warnings)))
+        rows = await asyncio.to_thread(_volume_rows, copy, plan)
         shown = Plan(
-            changes=changes, notices=notices, warnings=warnings_in(notices), risks=plan.risks
+            changes=changes,
+            volumes=await asyncio.to_thread(
+                rows.planned, expected.later, intent.app.external_volumes
+            ),
+            notices=notices,
+            warnings=warnings_in(notices),
+            risks=plan.risks,
         )
         return shown, target.app
 
@@ -264,7 +272,10 @@ class Deployer:
                 f" {', '.join(intent.binds.not_uploaded)}: deploy again to upload them",
                 field="Binds",
             )
-        return self._follower(await self._write(intent, patience))
+        before, _, plan = await self._write(intent, patience)
+        follower = self._follower(plan)
+        follower.volumes = await asyncio.to_thread(_volume_rows, before, plan)
+        return follower
 
     async def scale(self, app: str, request: ScaleRequest) -> ScaleWatch:
         """Write other replicas at once, beside any rollout."""
@@ -272,11 +283,11 @@ class Deployer:
         await self._operations.barrier.wait()
         intent = scale_intent(self._memory, app, request)
         await AppRecords(self._operations, self._clock, app).catch_up()
-        plan = await self._write(intent, request.timeout)
+        plan = (await self._write(intent, request.timeout)).plan
         plan = replace(plan, notices=(*intent.app.notices, *plan.notices))
         return ScaleWatch(self._operations, self._clock, plan, timeout)
 
-    async def _write(self, intent: Intent, patience: int) -> DeployPlan:
+    async def _write(self, intent: Intent, patience: int) -> Planned:
         """Plan and write an intent. Return the plan, with its unconfirmed risks."""
         planned = await self._pipeline.plan(intent)
         writer, first = self._operations.writer, planned.plan
@@ -290,7 +301,7 @@ class Deployer:
                 writer.write(partial(self._next_write, planned, first, patience))
             ):
                 await self._record(intent, plan)
-                return replace(plan, objects=first.objects, risks=risks)
+                return planned._replace(plan=replace(plan, objects=first.objects, risks=risks))
             planned = await self._pipeline.plan(intent)
         raise Conflict(f"another client keeps changing app {intent.app.name}; try again")
 
@@ -339,6 +350,10 @@ class Deployer:
             wanted, is_new = replace(wanted, timeout=patience), Create(plan.version) in changes
             changes.append(recording(self._operations, wanted, is_new_version=is_new))
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
+
+
+def _volume_rows(before: View, plan: DeployPlan) -> VolumeRows:
+    return VolumeRows(before, (step.spec.name for step in plan.services))
 
 
 def patience_of(seconds: int) -> timedelta:

@@ -24,7 +24,7 @@ from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, se
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
-from shoal.cli.apps.listings import print_changes
+from shoal.cli.apps.listings import print_plan
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
 from shoal.cli.apps.report import report
@@ -243,7 +243,7 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
     plan = await _plan(client, project, replace(request, binds=binds))
     for notice in filterfalse(is_warning, plan.notices):
         say(notice)
-    print_changes(plan.changes)
+    print_plan(plan)
     has_domain = any(WIRE_DOMAIN_KEY in service for service in project.services.values())
     if has_domain and not (await client.get(INGRESS_STATUS.path(), IngressStatus)).configured:
         print("The ingress would be enabled and use ports 80 and 443 on every node.")

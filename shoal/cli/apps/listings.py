@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from shoal.cli.apps.canaries import state_text
 from shoal.cli.tables import print_table
-from shoal.model.api.apps import AppStatus, PlannedChange, ServiceStatus
+from shoal.model.api.apps import AppStatus, Plan, PlannedChange, ServiceStatus
 from shoal.model.formats.wording import counted
 
 
@@ -30,8 +30,10 @@ def print_services(services: Iterable[ServiceStatus]) -> None:
     )
 
 
-def print_changes(changes: Iterable[PlannedChange]) -> None:
-    rows = ((change.kind, change.name, change.action, _effects(change)) for change in changes)
+def print_plan(plan: Plan) -> None:
+    rows = [(one.kind, one.name, one.action, _effects(one)) for one in plan.changes]
+    rows += [("volume", one.name, one.action, one.details) for one in plan.volumes]
+    rows.sort(key=lambda row: row[0] == "service")
     print_table(("KIND", "NAME", "ACTION", "DETAILS"), rows)
 
 

@@ -362,5 +362,7 @@ async def test_plan_places_a_service_with_a_new_volume(cluster: ReplicatedCluste
         await until(cluster.manager, lambda: all(node.subnet for node in cluster.view.nodes()))
     plan = await cluster.accepted("/shoal/v1/apps/shop/plan", body)
     assert "volume shop_data is new, and gets a copy on two nodes" in plan["Notices"]
+    (volume,) = plan["Volumes"]
+    assert (volume["Action"], volume["Details"]) == ("create", "on w1, replicated")
     (change,) = (change for change in plan["Changes"] if change["Name"] == "db")
     assert change == {"Kind": "service", "Name": "db", "Action": "create"}
