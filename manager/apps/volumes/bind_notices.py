@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
+from manager.apps.specs.path_lines import PathLine, merged_lines
+from manager.apps.volumes.bind_advice import BindAdvice, is_data_file
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
@@ -10,6 +12,7 @@ from manager.view import View
 from shoal.model.apps.project_binds import Content, PathKind, is_data_image
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import counted, first_names
@@ -19,10 +22,31 @@ from shoal.model.spec.service import ServiceSpec
 _NAMED = 5
 
 
-def bind_lines(
+def path_notices(
+    view: View,
+    app: AppSpec,
+    services: Mapping[str, AppService],
+    mounts: BindMounts,
+    roots: Mapping[str, Root],
+) -> tuple[list[str], list[str]]:
+    """Return one line for each path, and advice: for the deploy, and only for a dry run.
+
+    A deploy gives its advice on a path once, when it creates the volume.
+    """
+    notices, details = merged_lines(
+        line for one in services.values() for line in _bind_lines(view, app, one, mounts, roots)
+    )
+    known = {path for path, root in roots.items() if root.is_known}
+    for lines, paths in ((notices, roots.keys() - known), (details, known)):
+        advice = BindAdvice(services.values(), roots, paths)
+        lines.extend((*advice.notices(), *warning_notices(advice.warnings())))
+    return notices, details
+
+
+def _bind_lines(
     view: View, app: AppSpec, service: AppService, mounts: BindMounts, roots: Mapping[str, Root]
-) -> Iterator[tuple[str, bool]]:
-    """Yield a description of each bind, and whether the deploy creates or changes it."""
+) -> Iterator[PathLine]:
+    """Yield a description of each bind of a service."""
     present = view.service_named(service.spec.name)
     before = present.spec if present is not None else ServiceSpec()
     for bind in service.binds:
@@ -34,7 +58,7 @@ def bind_lines(
         else:
             text = _outcome(service.spec, bind, roots[mounts.layout.root_of(bind.path)])
             is_same = all(mount in mounts_in(before) for mount in mounts.of(service, bind))
-        yield f"service {short_name(service.spec)}: {bind.path} {text}", not is_same
+        yield PathLine(short_name(service.spec), bind.path, f"{bind.path} {text}", not is_same)
 
 
 def _has_config(view: View, app: AppSpec, spec: ServiceSpec, bind: ProjectBind) -> bool:
@@ -54,16 +78,13 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
             return "does not exist, and becomes an empty read-only directory"
         return f"becomes part of the version, read-only ({_amount(root.contents)})"
     if bind.path != root.path:
-        return f"becomes part of volume {volume.name}, which backs {root.path}"
+        return f"becomes part of volume {volume.name}"
     if not root.is_writable:
         why = "has data that the app wrote" if root.keeps_data else "another service uses"
         return f"stays volume {volume.name}, which {why}; the service stays on its node"
     is_pinned = not is_global(spec) and is_on(spec.labels, PIN_VOLUMES, default=True)
-    where = "pinned to a node" if is_pinned else "with a separate copy on each node"
-    text = f"becomes volume {volume.name}, {where}; {_filling(root)}"
-    if volume.is_file and not bind.read_only and not root.keeps_data:
-        text += ". If the service only reads the file, :ro lets it move freely"
-    return text
+    where = "" if is_pinned else ", with a separate copy on each node"
+    return f"becomes volume {volume.name}{where}; {_filling(root)}"
 
 
 def _filling(root: Root) -> str:
@@ -151,10 +172,12 @@ def _untracked_risk(root: Root, volume: str) -> str:
         return ""
     if root.wanted_volume is not None and root.wanted_volume.is_file:
         effect = "replaces that of an earlier deploy in" if has_untracked else "is copied to"
+        advice = "If the app only reads it, mount it with :ro"
+        if is_data_file(root.path):
+            advice = "Check that it is meant for this cluster, not only for development"
         return (
             f"Git does not track {root.path} ({format_size(untracked.size)}), and it {effect}"
-            f" volume {volume}. If it is configuration, mount it with :ro;"
-            " if it is a development database, move it out of the folder"
+            f" volume {volume}. {advice}"
         )
     start = f"{root.path} has files that Git does not track ({_amount([untracked])}), and they"
     if has_untracked:
@@ -163,9 +186,8 @@ def _untracked_risk(root: Root, volume: str) -> str:
             " deploy from the folder that has them"
         )
     return (
-        f"{start} are copied to volume {volume}. This migrates data from Docker Compose, but"
-        " would also copy a development database: to start without them, move them out of"
-        " the folder"
+        f"{start} are copied to volume {volume}. Check that they are meant for this cluster,"
+        " not only for development"
     )
 
 

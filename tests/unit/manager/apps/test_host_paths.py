@@ -56,7 +56,7 @@ async def test_missing_path_is_created_once_for_all_users(shop: AppCluster) -> N
     assert not any(change.unplaced for change in (await shop.plan(document)).values())
     assert (await shop.deploy(document)).succeeded
     assert hosts(shop, *document["services"]) == shop.node_files.hosts_with(DATA) == {"w1"}
-    assert f"service writer: {DATA} is created on w1; the service is pinned" in shop.notices
+    assert f"services reader, writer: {DATA} is created on w1; the services are" in shop.notices
     assert not (await shop.deploy(document)).changed
     assert not shop.notices
 

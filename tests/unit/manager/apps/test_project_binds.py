@@ -44,9 +44,8 @@ async def test_each_kind_of_bind_becomes_a_mount_with_one_notice(shop: AppCluste
     assert shop.notices.splitlines() == list(lines)
     for expected in (
         "web: ./site becomes part of the version, read-only (2 files, 1",
-        ":ro lets it move freely",
         "web: ./a.conf becomes config shop_a.conf-",
-        "db: ./data becomes volume shop_data, pinned to a node; it starts empty",
+        "db: ./data becomes volume shop_data; it starts empty",
         "backup: ./data/dumps becomes part of volume shop_data",
         "backup: ./none does not exist",
     ):
