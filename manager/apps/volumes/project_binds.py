@@ -83,13 +83,7 @@ class ProjectBinds:
         images = {path: root.images for path, root in roots.items()}
         mounts = BindMounts(app.name, Layout({**layout.volumes, **volumes}), images)
         chosen = self._chosen(app)
-        lines = dict(
-            line
-            for service in chosen.values()
-            for line in bind_notices.bind_lines(self._view, app, service, mounts, roots)
-        )
-        notices = [line for line, is_changed in lines.items() if is_changed]
-        details = [line for line, is_changed in lines.items() if not is_changed]
+        notices, details = bind_notices.path_notices(self._view, app, chosen, mounts, roots)
         for root in roots.values():
             notices += bind_notices.silence_notices(root)
             details += bind_notices.changed_notices(root)

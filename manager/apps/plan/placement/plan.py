@@ -16,6 +16,7 @@ from manager.apps.plan.placement.path_rules import PathOutcome, node_names
 from manager.apps.plan.placement.room import Room
 from manager.apps.plan.planner import Action, DeployPlan
 from manager.apps.render.target import Target
+from manager.apps.specs.path_lines import PathLine, merged_lines
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.host_paths import PathSurvey
@@ -63,7 +64,7 @@ def with_placement(
     needs = path_needs(view, members, survey)
     grouping = Grouping(view, members, needs, room)
     nodes = NodeChoice(view, app, me, room).choose(dict.fromkeys(grouping.by_service.values()))
-    refusals, notices, details = list[str](), list[str](), list[str]()
+    refusals, notices, paths = list[str](), list[str](), list[PathLine]()
     rules = defaultdict[str, dict[str, PathRule]](dict)
 
     def report(member: Member, text: str, lines: list[str]) -> None:
@@ -80,17 +81,16 @@ def with_placement(
             continue
         rule = rules[member.name][need.path] = outcome.rule
         is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
-        report(member, outcome.line, notices if is_new else details)
+        paths.append(PathLine(short_name(member.spec), need.path, outcome.line, is_new))
     if refusals:
         raise InvalidArgument.listing(refusals)
     for member in members:
         known = api_sockets(member.before.spec) if member.before is not None else ()
         for path in dict.fromkeys(api_sockets(member.spec)):
-            report(
-                member,
-                f"{path} becomes Shoal's API socket",
-                details if path in known else notices,
-            )
+            text = f"{path} becomes Shoal's API socket"
+            paths.append(PathLine(short_name(member.spec), path, text, path not in known))
+    news, details = merged_lines(paths)
+    notices += news
     changes = _changes(view, app, _all_rules(view, app, members, rules), _groups(nodes), now)
     is_news = any(step.action in (Action.CREATE, Action.RECREATE) for step in plan.services)
     (notices if changes or is_news else details).extend(
