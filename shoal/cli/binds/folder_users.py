@@ -6,9 +6,11 @@ It queries the kernel, not an engine, so it sees Docker, Podman and Shoal contai
 import os
 import re
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Sequence, Set
+from functools import cached_property
 from pathlib import Path
 from shutil import which
+from typing import NamedTuple
 
 from shoal.common.linux.mountinfo import Mount, mount_containing, mounts
 from shoal.common.linux.process_files import process_file
@@ -19,22 +21,57 @@ _FILES_OF_ENGINES = {Path("/etc/hosts"), Path("/etc/hostname")}
 _LSOF_SECONDS = 20
 
 
-def folder_user(path: Path, excluded: Sequence[str] = ()) -> str:
-    """Describe a container that mounts `path`, a parent or a child; "" if none.
+class _Namespace(NamedTuple):
+    """A process with mounts of its own; of a container, `mounts` are all that it has."""
 
-    Without /proc, as on macOS, look for a process that has a file there open for writing:
-    Docker Desktop's VM does so for its containers.
-    """
-    try:
-        own = mounts()
-    except FileNotFoundError:
-        return writing_process(path)
-    places = list(_places(path, own))
-    ignored = [place for name in excluded for place in _places(path / name, own)]
-    for pid, theirs in _mount_tables():
-        if mount := _mount_of(places, ignored, own, theirs):
-            return f"{_describe(pid)} mounts it at {mount.mount_point}"
-    return ""
+    pid: str
+    mounts: Sequence[Mount]
+    is_container: bool
+
+
+class FolderUsers:
+    """Answers for any number of folders from one scan, which the first question starts."""
+
+    @cached_property
+    def _own(self) -> list[Mount] | None:
+        try:
+            return mounts()
+        except FileNotFoundError:
+            return None
+
+    @cached_property
+    def _namespaces(self) -> list[_Namespace]:
+        inherited = {(m.device, m.root, m.mount_point) for m in self._own or ()}
+        return [_namespace(pid, theirs, inherited) for pid, theirs in _mount_tables()]
+
+    @cached_property
+    def _open_files(self) -> list[str]:
+        return _open_files()
+
+    def user_of(self, path: Path, excluded: Sequence[str] = ()) -> str:
+        """Describe a container that mounts `path`, a parent or a child; "" if none.
+
+        Without /proc, as on macOS, look for a process that has a file there open for writing:
+        Docker Desktop's VM does so for its containers.
+        """
+        if (own := self._own) is None:
+            return self.writing_process(path)
+        places = list(_places(path, own))
+        ignored = [place for name in excluded for place in _places(path / name, own)]
+        for namespace in self._namespaces:
+            if mount := _mount_of(places, ignored, namespace):
+                return f"{_describe(namespace.pid)} mounts it at {mount.mount_point}"
+        return ""
+
+    def writing_process(self, path: Path) -> str:
+        """Describe a process that has a file at or below a path open for writing; else ""."""
+        fields = dict.fromkeys("pca", "")
+        for line in self._open_files:
+            fields[line[:1]] = line[1:]
+            is_inside = line.startswith("n") and f"{line[1:]}/".startswith(f"{path}/")
+            if is_inside and fields["a"] in ("w", "u") and os.path.isfile(line[1:]):
+                return f"{fields['c']} (process {fields['p']}) is writing to {line[1:]}"
+        return ""
 
 
 def _places(path: Path, own: Sequence[Mount]) -> Iterator[tuple[str, Path]]:
@@ -46,24 +83,27 @@ def _places(path: Path, own: Sequence[Mount]) -> Iterator[tuple[str, Path]]:
     )
 
 
-def _mount_of(
-    places: Sequence[tuple[str, Path]],
-    ignored: Sequence[tuple[str, Path]],
-    own: Sequence[Mount],
-    theirs: Sequence[Mount],
-) -> Mount | None:
-    """Return the mount in `theirs` that exposes one of `places`, if any.
-
-    Non-containers such as systemd services, snaps and Flatpaks also have private mounts.
-    """
-    inherited = {(mount.device, mount.root, mount.mount_point) for mount in own}
+def _namespace(
+    pid: str, theirs: Sequence[Mount], inherited: Set[tuple[str, Path, Path]]
+) -> _Namespace:
+    """Non-containers such as systemd services, snaps and Flatpaks also have private mounts."""
     added = [m for m in theirs if (m.device, m.root, m.mount_point) not in inherited]
     points = {mount.mount_point for mount in added}
     # Right after pivot_root, a starting container still has the host's root above its own.
     is_starting = any(m.mount_point == Path("/") and m not in added for m in theirs)
     is_container = Path("/") in points and bool(points & _FILES_OF_ENGINES) and not is_starting
-    for mount in theirs if is_container else added:
-        if _is_within(mount, ignored):
+    return _Namespace(pid, theirs if is_container else added, is_container)
+
+
+def _mount_of(
+    places: Sequence[tuple[str, Path]],
+    ignored: Sequence[tuple[str, Path]],
+    namespace: _Namespace,
+) -> Mount | None:
+    """Return the mount of a namespace that exposes one of `places`, if any."""
+    devices, is_container = {device for device, _ in places}, namespace.is_container
+    for mount in namespace.mounts:
+        if mount.device not in devices or _is_within(mount, ignored):
             continue
         is_above = any(
             mount.device == device and mount.root in path.parents for device, path in places
@@ -95,10 +135,10 @@ def _describe(pid: str) -> str:
     return f"container {found[-1]} ({process})" if found else f"a container ({process})"
 
 
-def writing_process(path: Path) -> str:
-    """Describe a process that has a file at or below a path open for writing; else ""."""
+def _open_files() -> list[str]:
+    """Return the lines of `lsof -F`, each a field's letter and its value."""
     if (lsof := which("lsof") or which("/usr/sbin/lsof")) is None:
-        return ""
+        return []
     try:
         listing = subprocess.run(
             [lsof, "-w", "-n", "-P", "-F", "pcan"],
@@ -109,10 +149,4 @@ def writing_process(path: Path) -> str:
         ).stdout
     except subprocess.TimeoutExpired as error:
         listing = error.stdout or b""
-    fields = dict.fromkeys("pca", "")
-    for line in os.fsdecode(listing).splitlines():
-        fields[line[:1]] = line[1:]
-        is_inside = line.startswith("n") and f"{line[1:]}/".startswith(f"{path}/")
-        if is_inside and fields["a"] in ("w", "u") and os.path.isfile(line[1:]):
-            return f"{fields['c']} (process {fields['p']}) is writing to {line[1:]}"
-    return ""
+    return os.fsdecode(listing).splitlines()
