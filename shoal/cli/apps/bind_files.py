@@ -15,7 +15,7 @@ from shoal.cli.apps.bind_notices import scan_notices
 from shoal.cli.apps.display import Display
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
-from shoal.cli.binds.folder_users import folder_user
+from shoal.cli.binds.folder_users import FolderUsers
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
 from shoal.cli.client.api import Client
@@ -74,6 +74,7 @@ class BindFiles:
         self._display = display
         self._scans: list[Scan] = []
         self._parts: list[_Part] = []
+        self._users = FolderUsers()
 
     @property
     def needs_upload(self) -> bool:
@@ -94,7 +95,7 @@ class BindFiles:
                 self._display.note(notice)
             # before hashing, which a running database fails with a vaguer error
             if scan.root.is_new:
-                await asyncio.to_thread(_refuse_data_in_use, scan)
+                await asyncio.to_thread(_refuse_data_in_use, scan, self._users)
         for scan in self._scans:
             with self._failure_shown(scan):
                 await self._hash(scan)
@@ -141,12 +142,12 @@ class BindFiles:
                     pass
                 part.content = replace(part.content, digest=archive.digest)
         except FailedPrecondition:
-            await asyncio.to_thread(_refuse_data_in_use, scan)  # it may be the cause
+            await asyncio.to_thread(_refuse_data_in_use, scan, FolderUsers())  # a likely cause
             raise
         self._parts += parts
         is_known = not any(part.needs_upload for part in parts)
         if not is_known and not scan.root.is_new:
-            await asyncio.to_thread(_refuse_data_in_use, scan)
+            await asyncio.to_thread(_refuse_data_in_use, scan, self._users)
         if parts:
             self._show_total(scan, "Unchanged" if is_known else "Read")
 
@@ -175,7 +176,7 @@ class BindFiles:
             async for chunk in self._chunks(part, archive, is_upload=True):
                 yield chunk
             if part.is_untracked:  # a container may have started since the scan
-                await asyncio.to_thread(_refuse_data_in_use, part.scan)
+                await asyncio.to_thread(_refuse_data_in_use, part.scan, FolderUsers())
             await _stoppable(check_unchanged, part.scan)
             if archive.digest != part.content.digest:
                 raise part.scan.source.changed("")
@@ -244,13 +245,13 @@ class BindFiles:
             raise
 
 
-def _refuse_data_in_use(scan: Scan) -> None:
+def _refuse_data_in_use(scan: Scan, users: FolderUsers) -> None:
     """Refuse to seed a volume from a directory that a container may write to."""
     root, path = scan.root, scan.source.path
     has_untracked = any(not entry.is_directory for entry in scan.untracked)
     if not root.volume or root.is_written or not (has_untracked or scan.git_files):
         return
-    user = folder_user(path, root.excluded)
+    user = users.user_of(path, root.excluded)
     if user and (has_untracked or has_uncommitted_changes(path)):
         raise FailedPrecondition(
             f"{root.path} is in use: {user}. A copy of its data could be corrupt or out of"
