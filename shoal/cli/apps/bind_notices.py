@@ -5,22 +5,29 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.scan import Scan
-from shoal.cli.build.code_binds import code_binds
+from shoal.cli.build.code_binds import code_binds, is_in_image
 from shoal.cli.compose.project import Project
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import counted, first_names
 
 _SHOWN_NAMES = 3
+_SETTINGS = ("/etc/", "/usr/local/etc/")
 
 
 def code_notices(project: Project, services: Collection[str]) -> Iterator[str]:
-    binds = code_binds(project, services)
+    """Explain binds of source code. Only one that the image repeats can be removed."""
+    binds = [b for b in code_binds(project, services) if not b.target.startswith(_SETTINGS)]
     if found := list(dict.fromkeys(f"{bind.source}:{bind.target}" for bind in binds)):
-        yield (
-            f"Mounting the build context over the image's code ({_first(found)}) is a"
-            " development habit: the containers get a copy, not your live folder. To send"
-            " changes as you edit, use shoal deploy --watch; for production, remove the bind."
+        text = (
+            f"The containers get a copy of your code ({_first(found)}), not your live folder."
+            " To send changes as you edit, use shoal deploy --watch."
         )
+        if all(is_in_image(project, bind) for bind in binds):
+            text += (
+                " The build copies that code too, so production needs no bind, unless the app"
+                " keeps data or files of .dockerignore there."
+            )
+        yield text
 
 
 def scan_notices(scan: Scan) -> Iterator[str]:

@@ -5,7 +5,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import ExitStack, nullcontext
 from functools import partial
 from itertools import filterfalse
 from pathlib import Path
@@ -24,6 +24,7 @@ from shoal.cli.apps.deploy_request import deploy_request, last_exposed_ports, se
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
+from shoal.cli.apps.file_rows import FileRows
 from shoal.cli.apps.listings import print_plan
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
@@ -35,13 +36,13 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.project import Project, ProjectOptions
-from shoal.cli.watch.rules import watch_rules
+from shoal.cli.watch.rules import Rule, watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
-from shoal.model.apps.warnings import is_warning
+from shoal.model.apps.warnings import is_warning, warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.ingress.api import IngressStatus
 
@@ -136,19 +137,23 @@ def _folder(arguments: argparse.Namespace) -> ProjectFolder:
 
 
 async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -> int:
-    async with nullcontext() if options.dry_run else noting_failure(client, folder.name):
-        project = await _project(folder, client, options)
-    if options.dry_run:
-        return await _dry_run(client, project, options)
-    if options.watch:
-        return await _deploy_and_watch(client, project, options)
-    return await _deploy(client, project, options)
+    with ExitStack() as at_end:
+        async with nullcontext() if options.dry_run else noting_failure(client, folder.name):
+            project = await folder.load(client)
+            for warning in reversed(warning_notices(project.warnings)):
+                at_end.callback(say, warning)
+            project = await _prepared(project, client, options)
+        if options.dry_run:
+            return await _dry_run(client, project, options)
+        if not options.watch:
+            return await _deploy(client, project, options)
+        async with noting_failure(client, project.name):
+            rules = watch_rules(project, services_to_deploy(project, options))
+        status = await _deploy(client, project, options)
+    return status or await _watch(client, project, options, rules)
 
 
-async def _project(folder: ProjectFolder, client: Client, options: DeployOptions) -> Project:
-    project = await folder.load(client)
-    for warning in project.warnings:
-        say(f"warning: {warning}")
+async def _prepared(project: Project, client: Client, options: DeployOptions) -> Project:
     await check_manager_replicates(client, project)
     if feature := _release_feature(project, options):
         await require_canaries(client, project.name, feature)
@@ -196,8 +201,10 @@ async def _build_and_apply(
     names = services_to_deploy(project, options)
     request = await deploy_request(project, options, say)
     with open_display(f"Deploying {project.name}", options.progress) as display:
-        files = BindFiles(rollout.client, project, display)
+        rows = FileRows(display)
+        files = BindFiles(rollout.client, project, rows)
         request = replace(request, binds=await files.read(request))
+        rows.show_unchanged()
         if request.unbuilt or files.needs_upload:  # validate before the slow build and upload
             plan = await _plan(rollout.client, project, request)
             await rollout.confirm_risks(plan.risks, display)
@@ -239,7 +246,7 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
         project = implied_project.with_published_ports(project, exposed)
     request = await deploy_request(project, options, say)
     with open_display(f"Reading {project.name}", options.progress) as display:
-        binds = await BindFiles(client, project, display).read(request)
+        binds = await BindFiles(client, project, FileRows(display)).read(request)
     plan = await _plan(client, project, replace(request, binds=binds))
     for notice in filterfalse(is_warning, plan.notices):
         say(notice)
@@ -251,16 +258,13 @@ async def _dry_run(client: Client, project: Project, options: DeployOptions) -> 
     for warning in filter(is_warning, plan.notices):
         say(warning)
     for risk in plan.risks:
-        print(printable(risk.warning))
+        print(printable(risk.warning), flush=True)
     return 1 if any(change.unplaced or change.obstacles for change in plan.changes) else 0
 
 
-async def _deploy_and_watch(client: Client, project: Project, options: DeployOptions) -> int:
-    async with noting_failure(client, project.name):
-        rules = watch_rules(project, services_to_deploy(project, options))
-    if status := await _deploy(client, project, options):
-        return status
-
+async def _watch(
+    client: Client, project: Project, options: DeployOptions, rules: list[Rule]
+) -> int:
     async def redeploy(changed: Project, services: Sequence[str]) -> None:
         again = replace(
             options, services=services, no_deps=True, no_cache=False, email="", domain=()

@@ -1,12 +1,15 @@
 """Finds bind mounts that shadow the source code in a built image. Blocking."""
 
 import os
+import posixpath
 from collections.abc import Iterable
 from itertools import islice
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
+from shoal.cli.build.planning import image_steps
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import RelativeBind, relative_binds
+from shoal.model.errors import InvalidArgument
 
 _CODE_SUFFIXES = (
     *(".c", ".cpp", ".cs", ".dart", ".ex", ".go", ".java", ".js", ".jsx", ".kt", ".mjs"),
@@ -28,6 +31,29 @@ def code_binds(project: Project, services: Iterable[str]) -> list[RelativeBind]:
         if bind.service in contexts
         and _is_code(bind.path_in(project.directory), contexts[bind.service])
     ]
+
+
+def is_in_image(project: Project, bind: RelativeBind) -> bool:
+    """Whether the Dockerfile is known to copy the whole source of a bind to its target."""
+    context = Path(project.services[bind.service]["build"]["context"])
+    source, directory = bind.path_in(project.directory), ""
+    try:
+        steps = image_steps(project, bind.service)
+    except InvalidArgument:  # the build reports it
+        return False
+    for step in steps:
+        if step.name == "WORKDIR":
+            directory = posixpath.join(directory, step.words[0])
+        elif step.name in ("COPY", "ADD") and step.words and "from" not in step.flags:
+            for word in step.words[:-1]:
+                copied = Path(os.path.normpath(context / word.lstrip("/")))
+                if source.is_relative_to(copied):
+                    target = PurePosixPath(
+                        directory, step.words[-1], source.relative_to(copied)
+                    )
+                    if target == PurePosixPath(bind.target):
+                        return True
+    return False
 
 
 def _is_code(source: Path, context: Path) -> bool:

@@ -13,6 +13,7 @@ from shoal.cli.build.settings import BuildSettings, build_settings, image_names
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import SERVICE_PREFIX, is_remote
 from shoal.model.compose.key_paths import WrongValue
+from shoal.model.dockerfile.instructions import Instruction
 from shoal.model.dockerfile.stage_references import find_stage
 from shoal.model.dockerfile.stages import Dockerfile, parse_dockerfile, target_number
 from shoal.model.dockerfile.used_images import used_images
@@ -42,17 +43,21 @@ def plan_builds(project: Project, names: Iterable[str]) -> dict[str, BuildSettin
 
 def exposes_port(project: Project, name: str) -> bool:
     """Whether a service's Dockerfile has EXPOSE in its target or base stages."""
+    return any(step.name == "EXPOSE" for step in image_steps(project, name))
+
+
+def image_steps(project: Project, name: str) -> list[Instruction]:
+    """Return the instructions of a service's target stage and its base stages, in order."""
     settings = build_settings(project, name)
     if (dockerfile := _parsed_dockerfile(settings)) is None:
-        return False
-    stages = dockerfile.stages
+        return []
+    stages, steps = dockerfile.stages, list[Instruction]()
     number: int | None = target_number(dockerfile, settings.target)
     while number is not None and 0 <= number < len(stages):
         stage, stages = stages[number], stages[:number]
-        if any(step.name == "EXPOSE" for step in stage.steps):
-            return True
+        steps[:0] = stage.steps
         number = find_stage(stages, stage.image)
-    return False
+    return steps
 
 
 class _Planner:

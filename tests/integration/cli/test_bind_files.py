@@ -22,7 +22,7 @@ from shoal.cli.apps.bind_notices import code_notices, scan_notices
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry
-from shoal.cli.binds.folder_users import folder_user, writing_process
+from shoal.cli.binds.folder_users import FolderUsers
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
 from shoal.cli.client.api import Client
@@ -355,6 +355,34 @@ def test_bind_of_the_build_context_gets_one_notice(tmp_path: Path) -> None:
     assert not list(code_notices(project, ["proxy"]))
 
 
+@pytest.mark.parametrize(
+    ("steps", "bind", "is_spare"),
+    [
+        ("WORKDIR /app\nCOPY . .", ".:/app", True),
+        ("WORKDIR /app\nCOPY . .", "./src:/app/src/", True),
+        ("COPY src /code\nFROM base", "./src:/code", True),
+        ("COPY src /code\nFROM other", "./src:/code", False),
+        ("WORKDIR /app\nCOPY src src", ".:/app", False),
+        ("COPY . /usr/src/app", ".:/app", False),
+        ("RUN true", ".:/var/www/html", False),
+        ("NONSENSE", ".:/app", False),
+    ],
+)
+def test_bind_is_called_spare_only_if_the_image_has_its_files(
+    tmp_path: Path, steps: str, bind: str, *, is_spare: bool
+) -> None:
+    text = f"services: {{web: {{build: ., volumes: ['{bind}']}}}}"
+    files = {"compose.yaml": text, "src/a.py": "", "Dockerfile": f"FROM a AS base\n{steps}"}
+    (notice,) = code_notices(project_of(tmp_path, files), ["web"])
+    assert ("production needs no bind" in notice) == is_spare
+
+
+def test_build_context_with_settings_is_not_called_code(tmp_path: Path) -> None:
+    text = "services: {web: {build: ./sentry, volumes: ['./sentry:/etc/sentry']}}"
+    project = project_of(tmp_path, {"compose.yaml": text, "sentry/sentry.conf.py": ""})
+    assert not list(code_notices(project, ["web"]))
+
+
 async def test_older_manager_takes_only_binds_that_become_configs(tmp_path: Path) -> None:
     text = "services: {web: {image: a, volumes: ['./conf:/conf%s']}}"
     path = tmp_path / "s"
@@ -385,15 +413,17 @@ def test_process_using_a_folder_is_found_by_its_mounts(tmp_path: Path) -> None:
         assert process.stdout is not None
         assert process.stdout.readline() == b"ready\n"
         for path in ("my data", "my data/db"):
-            assert f"process {process.pid}" in folder_user(tmp_path / path)
-        assert folder_user(tmp_path / "my data", excluded=["db"]) == ""
-        assert folder_user(tmp_path / "other") == ""
-    assert folder_user(tmp_path / "my data") == ""
+            assert f"process {process.pid}" in FolderUsers().user_of(tmp_path / path)
+        assert FolderUsers().user_of(tmp_path / "my data", excluded=["db"]) == ""
+        assert FolderUsers().user_of(tmp_path / "other") == ""
+    assert FolderUsers().user_of(tmp_path / "my data") == ""
 
 
 @pytest.mark.skipif(shutil.which("lsof") is None, reason="needs lsof")
 def test_without_proc_only_a_writing_process_uses_a_folder(tmp_path: Path) -> None:
     write_files(tmp_path, {"data/rows": "", "conf/a": ""})
     with (tmp_path / "data/rows").open("a"), (tmp_path / "conf/a").open():
-        assert f"(process {os.getpid()}) is writing" in writing_process(tmp_path / "data")
-        assert writing_process(tmp_path / "conf") == ""
+        assert f"(process {os.getpid()}) is writing" in FolderUsers().writing_process(
+            tmp_path / "data"
+        )
+        assert FolderUsers().writing_process(tmp_path / "conf") == ""
