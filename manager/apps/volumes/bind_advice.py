@@ -13,6 +13,7 @@ from manager.apps.volumes.bind_contents import Root
 from shoal.model.defaults import is_global
 from shoal.model.formats.wording import first_names
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.volumes.data_mounts import data_mounts
 
 _NAMED = 3
 _INCOMING = re.compile(
@@ -21,7 +22,6 @@ _INCOMING = re.compile(
 )
 _OUTGOING = re.compile(r"backups?|downloads?|dumps?|exports?|outbox|outgoing|outputs?")
 _DATA_FILE = re.compile(r".*\.(db|sqlite3?|duckdb|rdb|log)|acme\.json")
-_SETTINGS = re.compile(r"/(usr/local/)?etc/(?!letsencrypt).*|/docker-entrypoint[^/]*\.d(/.*)?")
 
 
 class _Writable(NamedTuple):
@@ -59,10 +59,17 @@ class BindAdvice:
         ]
 
     def notices(self) -> Iterator[str]:
-        if paths := _paths(filter(_looks_read_only, self._binds)):
+        """Advise `:ro` for files, if nothing else pins their services.
+
+        Not for directories: many images write generated settings into theirs.
+        """
+        files = {one.bind.path for one in self._binds if _looks_read_only(one)}
+        if paths := _paths(
+            one for one in self._binds if _is_pinned_only_by(one.service, files)
+        ):
             yield (
-                "a writable bind pins its services to one node: add :ro to those that the app"
-                f" only reads, perhaps {paths}"
+                f"a writable bind pins its service to one node. If the app only reads {paths},"
+                " :ro lets it move freely"
             )
 
     def warnings(self) -> Iterator[str]:
@@ -92,14 +99,17 @@ def _host_path_advice(one: _Writable, then: str) -> str:
 
 
 def _looks_read_only(one: _Writable) -> bool:
-    spec, root = one.service.spec, one.root
+    has_content = any(content.size for content in one.root.contents)
+    is_data = one.root.keeps_data or is_data_file(one.root.path)
+    return one.is_file and has_content and not is_data
+
+
+def _is_pinned_only_by(service: AppService, paths: Collection[str]) -> bool:
+    spec = service.spec
     if is_global(spec) or not is_on(spec.labels, PIN_VOLUMES, default=True):
         return False
-    if root.keeps_data or not any(content.size for content in root.contents):
-        return False
-    if one.is_file:
-        return not is_data_file(root.path)
-    return _SETTINGS.fullmatch(posixpath.normpath(one.bind.target)) is not None
+    are_all = all(bind.read_only or bind.path in paths for bind in service.binds)
+    return are_all and not data_mounts(spec, read_only=True)
 
 
 def _paths(binds: Iterable[_Writable]) -> str:
