@@ -4,7 +4,7 @@ from manager.apps.specs.path_lines import PathLine, merged_lines
 from shoal.model.apps.project_binds import PathKind
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding
-from tests.unit.manager.apps.placed_apps import app, bind, hosts, service
+from tests.unit.manager.apps.placed_apps import ALL, app, bind, hosts, service
 
 
 @simulated
@@ -13,11 +13,10 @@ async def test_settings_of_many_services_get_one_line(shop: AppCluster) -> None:
     sentry.folder = {"./sentry": Local(untracked="sentry.conf.py")}
     document = project(**{name: binding("./sentry:/etc/sentry") for name in "abcde"})
     plan = await sentry.plan(document)
-    line, advice = plan.notices
+    (line,) = plan.notices
     assert line.startswith(
         "services a and 4 more: ./sentry becomes volume shop_sentry; it gets"
     )
-    assert advice.endswith("add :ro to those that the app only reads, perhaps ./sentry")
     (risk,) = plan.risks
     assert "database" not in risk.message
     assert "move" not in risk.message
@@ -32,6 +31,15 @@ async def test_host_path_of_several_services_gets_one_line(shop: AppCluster) -> 
     assert shop.notices == (
         f"services a, b: /srv/x is created on {node}; the services are pinned to that node"
     )
+
+
+@simulated
+async def test_system_path_of_every_node_is_named_only_in_a_dry_run(shop: AppCluster) -> None:
+    shop.node_files.put("/proc", *ALL)
+    document = app(exporter=service(bind("/proc", read_only=True), deploy={"mode": "global"}))
+    assert len((await BindProject(shop).plan(document)).notices) == 1
+    await shop.deploy(document)
+    assert shop.notices == ""
 
 
 def test_services_that_differ_share_the_line_of_their_path() -> None:
@@ -65,10 +73,18 @@ async def test_folders_for_exchanging_files_get_a_warning_once(shop: AppCluster)
 
 
 @simulated
-async def test_data_is_not_advised_to_be_read_only(shop: AppCluster) -> None:
+async def test_only_a_file_that_alone_pins_its_service_should_be_read_only(
+    shop: AppCluster,
+) -> None:
     blog = BindProject(shop)
     file = Local(tracked="", untracked="rows", kind=PathKind.FILE)
-    blog.folder = {"./a.sqlite3": file, "./uploads": Local(), "./certs": Local()}
-    mounts = ("./a.sqlite3:/a.sqlite3", "./uploads:/app/uploads", "./certs:/etc/letsencrypt")
-    plan = await blog.plan(project(web=binding(*mounts)))
-    assert ":ro" not in str(plan)
+    blog.folder = dict.fromkeys(("./a.sqlite3", "./a.conf", "./b.conf"), file)
+    blog.folder["./conf"] = Local()
+    document = project(
+        a=binding("./a.conf:/a.conf"),
+        b=binding("./b.conf:/b.conf", "./data:/data"),
+        c=binding("./a.sqlite3:/a.sqlite3"),
+        d=binding("./conf:/etc/app"),
+    )
+    (advice,) = (notice for notice in (await blog.plan(document)).notices if ":ro" in notice)
+    assert advice.endswith("If the app only reads ./a.conf, :ro lets it move freely")
