@@ -112,8 +112,9 @@ def _volume(document: Document, item: Element, mount: Mount) -> Mount:
     if not mount.source:
         item.notice(
             "with one replica, an anonymous volume is kept on its node and hides the files of"
-            f" newer images: name it (NAME:{mount.target}) for data, or set the label"
-            " shoal.volumes.pin=false to get a new one with each task"
+            f" newer images: name it (NAME:{mount.target}) for data, or, if no volume of the"
+            " service has data, set the label shoal.volumes.pin=false to get a new one with"
+            " each task"
         )
     if path := device_path(document, item):
         return replace(mount, type="bind", source=path)

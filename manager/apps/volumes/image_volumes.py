@@ -6,7 +6,7 @@ task's node is certain to have the image, so it is queried once the task runs.
 
 import asyncio
 import posixpath
-from collections.abc import Iterable
+from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 import structlog
@@ -19,6 +19,8 @@ from shoal.model.apps.versions import short_name
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.objects import Service, Task
+from shoal.model.shoal_labels import PIN_VOLUMES
+from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.locations import OutdatedCopy
 
 _log = structlog.get_logger(__name__)
@@ -36,8 +38,10 @@ class _Container(SwarmJSON, frozen=True):
     mounts: tuple[_Mount, ...] | None
 
 
-async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) -> list[str]:
-    """Return a notice for each unmounted VOLUME, as far as nodes respond."""
+async def image_volume_notices(
+    view: View, names: Iterable[str], ask: AskAgent, unchanged: Container[str] = ()
+) -> list[str]:
+    """Return a notice for each changed service with an unmounted VOLUME, if nodes respond."""
     notices = []
     deadline = monotonic() + _SECONDS
     for service in filter(None, map(view.service_named, names)):
@@ -46,11 +50,13 @@ async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) 
             continue
         try:
             async with asyncio.timeout_at(deadline):
-                paths = await _unlisted_volumes(task, ask)
+                paths = (
+                    [] if service.spec.name in unchanged else await _unlisted_volumes(task, ask)
+                )
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             _log.info("failed to read the image's volumes", task=task.id, reason=repr(error))
             continue
-        notices += [_notice(view, service, path) for path in paths]
+        notices += [_notice(view, service, paths)] if paths else []
         notices += [
             f"service {short_name(service.spec)} runs without its earlier data in {copy.path}:"
             f" that stays in volume {copy.volume} on {copy.hostname}"
@@ -61,16 +67,20 @@ async def image_volume_notices(view: View, names: Iterable[str], ask: AskAgent) 
     return notices
 
 
-def _notice(view: View, service: Service, path: str) -> str:
-    start = f"service {short_name(service.spec)}: its image has VOLUME {path}"
-    advice = f"to keep its data, mount a named volume (NAME:{path})"
+def _notice(view: View, service: Service, paths: Sequence[str]) -> str:
+    start = f"service {short_name(service.spec)}: its image has VOLUME {' and '.join(paths)}"
+    where = paths[0] if len(paths) == 1 else "PATH"
+    advice = f"to keep its data, mount a named volume (NAME:{where})"
     adopted = adopted_volumes(view, service)
-    if adopted is None or path not in adopted.names:
+    if adopted is None or any(path not in adopted.names for path in paths):
         return f"{start}, and each new task gets a new one: {advice}"
+    if not data_mounts(service.spec, read_only=True):  # the label would unpin those too
+        advice += (
+            f"; to get the image's files with each task, set the label {PIN_VOLUMES}=false"
+        )
     return (
         f"{start}, which is kept across updates on {adopted.hostname} but starts empty on any"
-        f" other node: {advice}; to get the image's files with each task, set the label"
-        " shoal.volumes.pin=false"
+        f" other node: {advice}"
     )
 
 

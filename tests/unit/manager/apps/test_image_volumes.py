@@ -12,10 +12,11 @@ from manager.store.tables import tables_of
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ContainerStatus
+from shoal.model.volumes.locations import AnonymousVolumes
 from tests.builders import make_service, make_task
 
 
-async def notices(target: str, answer: bytes | None) -> list[str]:
+async def notices(target: str, answer: bytes | None, *unchanged: str) -> list[str]:
     async def ask(node: NodeID, path: str, _: Mapping[str, str]) -> tuple[int, bytes]:
         assert (node, path) == ("n1", "/containers/c1/json")
         if answer is None:
@@ -27,8 +28,14 @@ async def notices(target: str, answer: bytes | None) -> list[str]:
     service = make_service("db", app.services["db"].spec)
     task = make_task("t1", service)
     status = replace(task.status, container=ContainerStatus(container_id="c1"))
-    view = tables_of([service, replace(task, status=status)])
-    return await image_volume_notices(view, ["shop_db", "shop_gone"], ask)
+    kept = AnonymousVolumes(
+        id=AnonymousVolumes.id_for(service.id),
+        node_id=NodeID("n1"),
+        hostname="w1",
+        names={"/a": "1", "/b": "2"},
+    )
+    view = tables_of([service, replace(task, status=status), kept])
+    return await image_volume_notices(view, ["shop_db", "shop_gone"], ask, unchanged)
 
 
 async def test_only_mount_at_exact_volume_path_avoids_the_warning() -> None:
@@ -37,6 +44,14 @@ async def test_only_mount_at_exact_volume_path_avoids_the_warning() -> None:
     assert await notices("/db/data/", answer) == []
     (notice,) = await notices("/db", answer)
     assert notice.startswith("service db: its image has VOLUME /db/data,")
+
+
+async def test_changed_service_gets_one_notice_that_keeps_its_other_data_pinned() -> None:
+    answer = encode({"Mounts": [{"Destination": at, "Type": "volume"} for at in ("/a", "/b")]})
+    (notice,) = await notices("/db", answer)
+    assert "VOLUME /a and /b, which is kept across updates on w1" in notice
+    assert "pin=false" not in notice
+    assert await notices("/db", answer, "shop_db") == []
 
 
 @pytest.mark.parametrize("answer", [None, b"<html>", b'{"Mounts": null}'])
