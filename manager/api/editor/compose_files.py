@@ -125,6 +125,7 @@ class SourceHandlers:
                 notices=plan.notices,
                 requests=requests,
                 risks=plan.risks,
+                volumes=plan.volumes,
             )
         else:
             (service,) = editor.services
@@ -211,6 +212,7 @@ class SourceHandlers:
                 notices=plan.notices,
                 requests=requests,
                 risks=plan.risks,
+                volumes=plan.volumes,
             )
         )
 

@@ -51,7 +51,13 @@ class NewAppHandlers:
         specs = [service.spec for service in intent.app.services.values()]
         notices = (*plan.notices, *ingress_notices(self._view, specs))
         return call.json(
-            replace(shown, changes=plan.changes, notices=notices, risks=plan.risks)
+            replace(
+                shown,
+                changes=plan.changes,
+                notices=notices,
+                risks=plan.risks,
+                volumes=plan.volumes,
+            )
         )
 
     @handles(shoal_routes.APP_NEW)

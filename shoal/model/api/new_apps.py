@@ -7,7 +7,7 @@ Both refuse the name of an app that has services. The file's `${KEY}` and its se
 values that are stored for APP, which can be set before the app exists.
 """
 
-from shoal.model.api.apps import PlannedChange
+from shoal.model.api.apps import PlannedChange, PlannedVolume
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.formats.json_names import FullJSON
 
@@ -50,3 +50,4 @@ class NewAppPreview(FullJSON, frozen=True, kw_only=True):
     changes: tuple[PlannedChange, ...] = ()
     notices: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()
+    volumes: tuple[PlannedVolume, ...] = ()

@@ -33,7 +33,7 @@ from itertools import count
 
 from msgspec import field
 
-from shoal.model.api.apps import PlannedChange
+from shoal.model.api.apps import PlannedChange, PlannedVolume
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.api.problems import Request
 from shoal.model.apps.risks import RiskyChange
@@ -119,3 +119,4 @@ class Preview(FullJSON, frozen=True, kw_only=True):
     requests: tuple[Request, ...]
     verify: Request | None = None
     risks: tuple[RiskyChange, ...] = ()
+    volumes: tuple[PlannedVolume, ...] = ()

@@ -1,11 +1,11 @@
 // A dialog that previews a change, applies it and shows its progress.
 import { useRef } from "preact/hooks";
 import { callAsking } from "@/api/forcing";
-import type { PlannedChange, Preview, Request } from "@/api/wire/api.services";
+import type { PlannedChange, PlannedVolume, Preview, Request } from "@/api/wire/api.services";
 import { messageOf, plural } from "@/format";
 import { Badge, FormDialog, Notice, toast } from "@/ui";
 import { CanaryChoice, canaryOf } from "@/views/releases/CanaryChoice";
-import { ChangeProgress, useChanges } from "./progress";
+import { ChangeProgress, Notes, useChanges } from "./progress";
 import { Risks } from "./Risks";
 import "./spec.css";
 
@@ -21,7 +21,7 @@ const STREAMED = /^\/shoal\/v1\/(apps|services)\/[^/]+\/(edit|rollback|verify|ne
 const LINE_TONES: Record<string, string> = { "+": "good", "-": "bad", "@": "muted" };
 
 export function Review({ title, submit, preview, onDone, onClose }: Props) {
-  const { Changes, Notices, Difference, Requests, Risks: risks = [] } = preview;
+  const { Changes, Notices, Difference, Requests, Risks: risks = [], Volumes = [] } = preview;
   const changes = useChanges();
   const sent = useRef(0); // a retry continues with the request that failed
   const shown = useRef<HTMLUListElement>(null);
@@ -65,10 +65,9 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
         {Changes.filter(({ Action }) => Action !== "keep").map((change) => (
           <Effect {...change} />
         ))}
+        {Requests.length > 0 && Volumes.map((volume) => <VolumeEffect {...volume} />)}
       </ul>
-      {Notices.map((notice) => (
-        <Notice tone="warn">{notice}</Notice>
-      ))}
+      <Notes notes={Notices} />
       {Difference.length > 0 && (
         <figure class="difference mono" aria-label="Diff" tabIndex={0}>
           {Difference.map((line) => (
@@ -79,6 +78,15 @@ export function Review({ title, submit, preview, onDone, onClose }: Props) {
       <CanaryChoice preview={preview} />
       <ChangeProgress changes={changes} known={Notices} />
     </FormDialog>
+  );
+}
+
+function VolumeEffect({ Name, Action, Details }: PlannedVolume) {
+  return (
+    <li class="row">
+      <Badge tone={Action === "create" ? "busy" : "plain"}>{Action} volume</Badge> <strong>{Name}</strong>{" "}
+      <span class="muted">{Details}</span>
+    </li>
   );
 }
 

@@ -44,6 +44,19 @@ export class Changes extends Store<Seen> {
 
 export const useChanges = () => useMemo(() => new Changes(NOTHING), []);
 
+const isWarning = (note: string) => note.startsWith("warning: ");
+
+/** Shows the manager's notices, with its warnings last. */
+export function Notes({ notes }: { notes: string[] }) {
+  return (
+    <>
+      {[...notes.filter((note) => !isWarning(note)), ...notes.filter(isWarning)].map((note) => (
+        <Notice tone={isWarning(note) ? "warn" : "plain"}>{note}</Notice>
+      ))}
+    </>
+  );
+}
+
 /** `known` are notices that the dialog already shows. */
 export function ChangeProgress({ changes, known = [] }: { changes: Changes; known?: string[] }) {
   const { steps, notes } = useStore(changes);
@@ -60,11 +73,7 @@ export function ChangeProgress({ changes, known = [] }: { changes: Changes; know
           </li>
         ))}
       </ul>
-      {notes
-        .filter((note) => !known.includes(note))
-        .map((note) => (
-          <Notice>{note}</Notice>
-        ))}
+      <Notes notes={notes.filter((note) => !known.includes(note))} />
     </>
   );
 }
