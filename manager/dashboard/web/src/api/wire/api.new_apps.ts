@@ -19,6 +19,7 @@ export interface NewAppPreview {
   Changes: PlannedChange[];
   Notices: string[];
   Risks: RiskyChange[];
+  Volumes: PlannedVolume[];
 }
 
 export interface PlannedChange {
@@ -36,4 +37,13 @@ export interface RiskyChange {
   Kind: string;
   Service: string;
   Message: string;
+}
+
+export interface PlannedVolume {
+  Name: string;
+  Action: string;
+  Nodes?: string[];
+  Services?: string[];
+  Path?: string;
+  Details?: string;
 }

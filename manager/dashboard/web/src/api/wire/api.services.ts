@@ -7,6 +7,7 @@ export interface Preview {
   Requests: Request[];
   Verify: Request | null;
   Risks: RiskyChange[];
+  Volumes: PlannedVolume[];
 }
 
 export interface PlannedChange {
@@ -30,6 +31,15 @@ export interface RiskyChange {
   Kind: string;
   Service: string;
   Message: string;
+}
+
+export interface PlannedVolume {
+  Name: string;
+  Action: string;
+  Nodes?: string[];
+  Services?: string[];
+  Path?: string;
+  Details?: string;
 }
 
 export interface Source {
