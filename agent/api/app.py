@@ -11,6 +11,7 @@ from agent.api.cluster import ClusterGateway
 from agent.api.container_files import ArchiveHandlers
 from agent.api.containers import ContainerHandlers
 from agent.api.events import EventHandlers
+from agent.api.hidden_files import HiddenFileHandlers
 from agent.api.host_paths import HostPathHandlers
 from agent.api.host_usage import HealthTrialHandlers
 from agent.api.images import name_checks
@@ -78,6 +79,7 @@ def build(
         NetworkConnectHandlers(engine, gateway),
         PluginHandlers(engine.managed_plugins),
         HealthTrialHandlers(engine),
+        HiddenFileHandlers(engine, images),
         HostPathHandlers(engine.plugins),
         StartCheckHandlers(engine.plugins),
         CanaryProbeHandlers(engine),

@@ -26,6 +26,7 @@ from manager.apps.status.canaries import (
 )
 from manager.apps.volumes.bind_notices import left_out_notices
 from manager.apps.volumes.bind_volumes import bind_volumes
+from manager.apps.volumes.hidden_files import hidden_file_warnings
 from manager.apps.volumes.image_volumes import image_volume_notices
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
@@ -37,6 +38,7 @@ from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
 from shoal.model.apps.versions import ENGINE_API, AppVersion
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.canary.records import Canary, CanaryMode
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Service, Task
@@ -117,9 +119,12 @@ class Follower:
         verdict = self._verdict(result)
         for line in self.volumes.progress(self._memory) if self.volumes else ():
             await send(DeployEvent(progress=line))
-        for notice in await image_volume_notices(self._memory, self._steps(), self._ask_agent):
+        steps = self._steps()
+        kept = {name for name, step in steps.items() if step.action == Action.KEEP}
+        for notice in await image_volume_notices(self._memory, steps, self._ask_agent, kept):
             await send(DeployEvent(notice=notice))
-        for notice in await self._left_out_notices():
+        hidden = await hidden_file_warnings(self._memory, steps, self._ask_agent)
+        for notice in (*await self._left_out_notices(), *warning_notices(hidden)):
             await send(DeployEvent(notice=notice))
         if self._check is None or not self._check.is_done:
             await send(DeployEvent(verdict=verdict))

@@ -368,6 +368,8 @@ HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
 # GETs the URL of a service from the sides of its canary; answers the statuses by side
 CANARY_PROBE = Route("GET", "/shoal/canary-probe", ADMIN, stream=True)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
+# Names files that the image has changed since `earlier`, but `path`'s volume hides
+HIDDEN_FILES = Route("GET", "/shoal/hidden-files/{id}", ADMIN)
 # Runs a health check before the first regular one; answers a `HealthCheck` or no content
 HEALTH_TRIAL = Route("GET", "/shoal/health-trial/{id}", ADMIN, stream=True)
 REPOSITORY_TUNNEL = Route(
