@@ -40,11 +40,10 @@ async def test_each_kind_of_bind_becomes_a_mount_with_one_notice(shop: AppCluste
     assert app.sources("web") == {"/site": "image:ro", "/acme.json": "shop_acme.json/acme.json"}
     assert app.sources("db") == {"/data": "shop_data"}
     assert app.sources("backup") == {"/dumps": "shop_data/dumps:ro", "/none": "image:ro"}
-    assert len(lines) == 7
+    assert len(lines) == 6
     assert shop.notices.splitlines() == list(lines)
     for expected in (
         "web: ./site becomes part of the version, read-only (2 files, 1",
-        ":ro lets it move freely",
         "web: ./a.conf becomes config shop_a.conf-",
         "db: ./data becomes volume shop_data; it starts empty",
         "backup: ./data/dumps becomes part of volume shop_data",
@@ -54,7 +53,7 @@ async def test_each_kind_of_bind_becomes_a_mount_with_one_notice(shop: AppCluste
     uploads = app.uploads
     assert not (await app.deploy(document, files=files)).changed
     assert (shop.notices, app.uploads) == ("", uploads)
-    assert len((await app.plan(document, files=files)).notices) == 7
+    assert len((await app.plan(document, files=files)).notices) == 6
 
 
 @simulated
