@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from manager.apps.compose.app_spec import AppService, ProjectBind
 from manager.apps.volumes.bind_contents import Root
+from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import is_global
 from shoal.model.formats.wording import first_names
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
@@ -107,6 +108,8 @@ def _looks_read_only(one: _Writable) -> bool:
 def _is_pinned_only_by(service: AppService, paths: Collection[str]) -> bool:
     spec = service.spec
     if is_global(spec) or not is_on(spec.labels, PIN_VOLUMES, default=True):
+        return False
+    if most_replicas(spec) > 1:  # they get a warning instead
         return False
     are_all = all(bind.read_only or bind.path in paths for bind in service.binds)
     return are_all and not data_mounts(spec, read_only=True)

@@ -78,13 +78,14 @@ async def test_only_a_file_that_alone_pins_its_service_should_be_read_only(
 ) -> None:
     blog = BindProject(shop)
     file = Local(tracked="", untracked="rows", kind=PathKind.FILE)
-    blog.folder = dict.fromkeys(("./a.sqlite3", "./a.conf", "./b.conf"), file)
+    blog.folder = dict.fromkeys(("./a.sqlite3", "./a.conf", "./b.conf", "./e.conf"), file)
     blog.folder["./conf"] = Local()
     document = project(
         a=binding("./a.conf:/a.conf"),
         b=binding("./b.conf:/b.conf", "./data:/data"),
         c=binding("./a.sqlite3:/a.sqlite3"),
         d=binding("./conf:/etc/app"),
+        e=binding("./e.conf:/e.conf", deploy={"replicas": 2}),
     )
-    (advice,) = (notice for notice in (await blog.plan(document)).notices if ":ro" in notice)
+    (advice,) = (line for line in (await blog.plan(document)).notices if ":ro lets" in line)
     assert advice.endswith("If the app only reads ./a.conf, :ro lets it move freely")
