@@ -5,13 +5,12 @@ ignored. The files of a database change together or not at all.
 """
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from enum import Enum, auto
 
 import msgspec
 from msgspec.structs import replace
 
-from agent.volumes.seeding.databases import Databases
 from agent.volumes.seeding.entries import (
     ROOT,
     Entries,
@@ -23,6 +22,7 @@ from agent.volumes.seeding.entries import (
     with_parents,
 )
 from agent.volumes.seeding.record import Record
+from shoal.model.volumes.database_files import Databases
 
 
 class Action(Enum):
@@ -82,28 +82,50 @@ class Plan(msgspec.Struct, kw_only=True):
 
 
 def plan_seeding(
-    record: Record, found: Entries, seed: Entries, others: OtherUsers, *, keep_untracked: bool
+    record: Record,
+    found: Entries,
+    seed: Entries,
+    others: OtherUsers,
+    *,
+    keep_untracked: bool,
+    edited: Collection[str] = (),
 ) -> Plan:
     """Plan a volume's seeding from its record, its current files and the new seed.
 
     `record` must be reconciled with `found`. `keep_untracked` keeps previously seeded files
-    that Git does not track, even if the app never wrote to the volume.
+    that Git does not track, even if the app never wrote to the volume. Once it has, only
+    the untracked files in `edited` may change, and never those of a database.
     """
+    withheld: set[str] = set()
     if is_written := record.summary.is_written:
-        seed = {path: entry for path, entry in seed.items() if entry.is_tracked}
+        databases = Databases({*record.files, *found, *seed}, is_cautious=True)
+        withheld = {
+            path
+            for path, entry in seed.items()
+            if not entry.is_tracked
+            and (path not in edited or databases.containing(path) is not None)
+        }
+    offered, seed = seed, {path: seed[path] for path in seed.keys() - withheld}
     planner = _Planner(record, found, seed, others)
+    planner.plan.left_out.update(
+        path
+        for path in withheld
+        if not is_directory(offered[path])
+        and not same_content(record.files.get(path), offered[path])
+    )
     # A copy of the project without `.git` has no tracked files; that is not a deletion.
-    is_without_git = is_written and seed.keys() == {ROOT}
+    is_without_git = is_written and {p for p in seed if seed[p].is_tracked} == {ROOT}
     obsolete = [
         path
         for path, seeded in record.files.items()
-        if path not in seed
+        if path not in offered
         and (not is_without_git if seeded.is_tracked else not (is_written or keep_untracked))
     ]
     retyped = [
         path
         for path, entry in seed.items()
         if path in record.files and is_directory(entry) != is_directory(record.files[path])
+        if entry.is_tracked or not is_written
     ]
     for path in sorted({*obsolete, *retyped} - {ROOT}, reverse=True):  # children first
         planner.delete(path)
@@ -152,6 +174,8 @@ class _Planner:
             entry = replace(entry, is_tracked=False)  # seeded as data, so never deleted
         if seeded is not None and same_content(seeded, entry):
             self._keep_content(path, seeded, entry)
+        elif self._is_written and not entry.is_tracked and same_content(present, entry):
+            self.plan.files[path] = self._seeded[path] = entry  # as after `docker cp`
         elif not self._may_write(path, entry):
             if not is_directory(entry) and not same_content(present, entry):
                 self.plan.left_out.add(path)

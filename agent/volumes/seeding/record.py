@@ -13,28 +13,40 @@ from agent.volumes.seeding.entries import (
     same_content,
     with_parents,
 )
-from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, content_digest
+from shoal.model.apps.project_binds import (
+    EDITS_LABEL,
+    TRACKED_LABEL,
+    UNTRACKED_LABEL,
+    content_digest,
+)
 
 MAX_UNTRACKED_FILES = 100_000
 """Above this many untracked files, a volume counts as written; checking them is too slow."""
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
-    """The images with the tracked and untracked files to copy into a volume; each optional."""
+    """The images with the tracked and untracked files to copy into a volume; each optional.
+
+    `edits` has newer versions of untracked files, sent after the app had written to the volume.
+    """
 
     tracked: str = ""
     untracked: str = ""
+    edits: str = ""
 
     @staticmethod
     def of_labels(labels: Mapping[str, str]) -> "Seed":
         return Seed(
-            tracked=labels.get(TRACKED_LABEL, ""), untracked=labels.get(UNTRACKED_LABEL, "")
+            tracked=labels.get(TRACKED_LABEL, ""),
+            untracked=labels.get(UNTRACKED_LABEL, ""),
+            edits=labels.get(EDITS_LABEL, ""),
         )
 
     @property
     def key(self) -> str:
         """A content key, equal across uploads although their image names differ."""
-        return f"{content_digest(self.tracked)}+{content_digest(self.untracked)}"
+        key = f"{content_digest(self.tracked)}+{content_digest(self.untracked)}"
+        return f"{key}+{content_digest(self.edits)}" if self.edits else key
 
 
 class ServiceSeed(msgspec.Struct, frozen=True):
@@ -98,6 +110,16 @@ def is_due(summary: Summary, service_id: str, seed: Seed) -> bool:
         return summary.is_postponed
     last = summary.services.get(service_id)
     return last is None or last.key != seed.key
+
+
+def changes_untracked(summary: Summary, seed: Seed) -> bool:
+    """Whether the seed's `untracked` image may have other files than the volume got last.
+
+    That is so in a rollback, and if the app first wrote after the deploy was planned.
+    """
+    last = summary.applied
+    is_other = content_digest(last.untracked) != content_digest(seed.untracked)
+    return not seed.edits and (bool(last.edits) or is_other)
 
 
 def with_service(

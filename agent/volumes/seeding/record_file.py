@@ -13,6 +13,7 @@ import msgspec
 import structlog
 
 from agent.disk import state_files
+from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes.image_content import is_empty
 from agent.volumes.seeding.entries import Entry
 from agent.volumes.seeding.record import Record, Seed, Summary
@@ -36,6 +37,7 @@ class RecordFile:
         self._root = root
         self._file = root.with_name("seed-record")
         self._origin = root.with_name("seed-origin")
+        self.originals = root.with_name("seed-originals")
 
     def summary(self) -> Summary | None:
         """Return the summary; None if it is missing or describes another directory."""
@@ -94,7 +96,12 @@ class RecordFile:
         if summary is not None and summary.applied != Seed() and not is_empty(self._root):
             self.save_origin(summary.applied)
 
+    def delete_originals(self) -> None:
+        if self.originals.exists():
+            remove_tree_if_possible(self.originals)
+
     def delete(self) -> None:
+        self.delete_originals()
         self._origin.unlink(missing_ok=True)
         self._file.unlink(missing_ok=True)
         sync_directory(self._file.parent)

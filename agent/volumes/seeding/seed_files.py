@@ -26,11 +26,16 @@ class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
 
     tracked: Path | None = None
     untracked: Path | None = None
+    edits: Path | None = None
 
     def walk(self) -> Iterator[tuple[str, str, Entry]]:
-        """Yield path, source and entry without digest; parents first, tracked files first."""
-        tracked: dict[str, Entry] = {}
-        for root, is_tracked in ((self.tracked, True), (self.untracked, False)):
+        """Yield path, source and entry without digest; parents first.
+
+        Tracked files hide edits, and both hide untracked files.
+        """
+        upper: dict[str, Entry] = {}
+        for root in (self.tracked, self.edits, self.untracked):
+            is_tracked = root is self.tracked
             pending = [(ROOT, str(root))] if root is not None else []
             while pending:
                 path, source = pending.pop()
@@ -38,19 +43,20 @@ class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
                 entry = replace(entry_of(status), is_tracked=is_tracked)
                 if entry.kind is Kind.SPECIAL and not stat.S_ISFIFO(status.st_mode):
                     continue
-                if path not in tracked:
+                if path not in upper:
                     yield path, source, entry
-                if is_tracked:
-                    tracked[path] = entry
-                if is_directory(entry) and is_directory(tracked.get(path, entry)):
+                if root is not self.untracked:
+                    upper.setdefault(path, entry)
+                if is_directory(entry) and is_directory(upper.get(path, entry)):
                     pending += (
                         (child_of(path, n), f"{source}/{n}") for n in os.listdir(source)
                     )
 
     def source(self, path: str) -> str:
         """Return the source file to copy to a path in the volume."""
-        if self.tracked is not None and _exists_without_symlinks(self.tracked, path):
-            return f"{self.tracked}/{path}"
+        for root in (self.tracked, self.edits):
+            if root is not None and _exists_without_symlinks(root, path):
+                return f"{root}/{path}"
         return f"{self.untracked}/{path}"
 
 

@@ -16,7 +16,8 @@ from msgspec.structs import replace
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes.image_content import is_empty
 from agent.volumes.progress import Progress
-from agent.volumes.seeding.entries import ROOT, Entries, Entry, Kind, is_directory
+from agent.volumes.seeding.entries import ROOT, Entries, Entry, Kind, is_directory, same_content
+from agent.volumes.seeding.originals import keep_originals
 from agent.volumes.seeding.plan import Action, OtherUsers, Plan, plan_seeding
 from agent.volumes.seeding.record import (
     MAX_UNTRACKED_FILES,
@@ -24,15 +25,18 @@ from agent.volumes.seeding.record import (
     Seed,
     Summary,
     changed_files,
+    changes_untracked,
     reconcile,
 )
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, copy_times, entry_of
+from agent.volumes.seeding.sent_files import SentListing
 from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
 from shoal.common.linux.libc import sync_file_system
 from shoal.common.linux.synced_files import sync_directory
 from shoal.model.apps.project_binds import SeedState, content_digest, is_data_image
+from shoal.model.apps.sent_files import SNIFFED_BYTES, is_text
 
 _log = structlog.get_logger(__name__)
 
@@ -75,6 +79,7 @@ class SeededVolume:
     def fill(self, unpacked: UnpackedSeed, summary: Summary) -> None:
         """Replace the empty, unused directory with a complete copy of the seed."""
         with self._staging() as staged:
+            self.record_file.delete_originals()
             files, is_listed = self._copy(unpacked.directories, staged)
             sync_file_system(staged)
             summary = replace(
@@ -159,14 +164,22 @@ class SeededVolume:
         keeps_data = not seed.untracked and is_data_image(before.untracked)
         keep_untracked = unpacked.lacks_untracked or keeps_data
         plan = plan_seeding(
-            record, found, unpacked.entries, others, keep_untracked=keep_untracked
+            record,
+            found,
+            unpacked.entries,
+            others,
+            keep_untracked=keep_untracked,
+            edited=_edited(record, unpacked),
         )
         summary = record.summary
+        is_unavailable = unpacked.lacks_untracked and unpacked.directories.edits is None
+        if summary.is_written and is_unavailable and changes_untracked(before, seed):
+            plan.left_out.add("the files that Git does not track")
         sets_untracked = not (summary.is_written or keep_untracked)
         if plan.steps:
             if sets_untracked:
                 summary = replace(summary, untracked="")
-            self._run(plan, summary, unpacked.directories)
+            self._run(plan, summary, unpacked)
         if sets_untracked and not plan.is_postponed:
             summary = replace(summary, untracked=seed.untracked)
         lacks_files = content_digest(seed.untracked) not in (
@@ -184,12 +197,17 @@ class SeededVolume:
             left_out_count=len(plan.left_out),
         )
         self.record_file.save(Record(summary=finish(summary), files=plan.files))
+        if not seed.edits and not plan.is_postponed:
+            self.record_file.delete_originals()
 
-    def _run(self, plan: Plan, summary: Summary, seed: SeedDirectories) -> None:
+    def _run(self, plan: Plan, summary: Summary, unpacked: UnpackedSeed) -> None:
         """Run the steps and record their results in the plan."""
         with self._staging() as staging:
             runner = StepRunner(self._root, staging, plan.steps, self._progress)
-            runner.stage(seed)
+            runner.stage(unpacked.directories)
+            if unpacked.seed.edits:
+                originals = self.record_file.originals
+                keep_originals(self._root, originals, staging, plan.steps, self._progress)
             intent = Record(
                 summary=replace(summary, is_interrupted=True),
                 files=plan.files,
@@ -208,19 +226,23 @@ class SeededVolume:
                     plan.files[step.path] = step.seeded
             runner.sync()
 
-    def state(self) -> SeedState:
+    def state(self, *, with_files: bool = False) -> SeedState:
         """Check the volume for writes by the app, and record them."""
         if (record := self.record_file.load()) is None:
             return self.recorded_state()
         found = scan(self._root, record, {}, self._progress)
-        current = reconcile(record, found)
+        current, sent = reconcile(record, found), None
+        if with_files and current.summary.is_written:
+            listing = SentListing(self._root, current, self._progress)
+            sent = listing.run()
+            current = replace(current, files={**current.files, **listing.verified})
         if current != record:
             try:
                 self.record_file.save(current)
             except OSError as error:  # the next check finds the same writes
                 _log.warning("seed record not saved", path=str(self._root), reason=str(error))
         changed = changed_files(current, found)
-        state = _state_of(current.summary)
+        state = replace(_state_of(current.summary), sent=sent)
         return replace(state, changed=_first_names(changed), changed_count=len(changed))
 
     def recorded_state(self) -> SeedState:
@@ -238,8 +260,35 @@ class SeededVolume:
             remove_tree_if_possible(directory)
 
 
+def _edited(record: Record, unpacked: UnpackedSeed) -> set[str]:
+    """Return the untracked paths of a seed that may change in a written volume.
+
+    The client has chosen the edits. Nobody has looked at the `untracked` image, so it only
+    replaces files: text, or any if it undoes edits. Others may belong to an unknown database.
+    """
+    directories, summary = unpacked.directories, record.summary
+    if not summary.is_written:
+        return set()
+    if directories.edits is not None:
+        return {path for path, _, _ in SeedDirectories(edits=directories.edits).walk()}
+    is_held = content_digest(summary.untracked) == content_digest(unpacked.seed.untracked)
+    return {
+        path
+        for path, entry in unpacked.entries.items()
+        if not entry.is_tracked and path in record.files
+        if is_held
+        or same_content(record.files[path], entry)
+        or (entry.kind is Kind.FILE and _is_text(directories.source(path)))
+    }
+
+
+def _is_text(file: str) -> bool:
+    with open(file, "rb") as opened:
+        return is_text(opened.read(SNIFFED_BYTES))
+
+
 def _state_of(summary: Summary) -> SeedState:
-    images = (summary.applied.tracked, summary.untracked)
+    images = (summary.applied.tracked, summary.untracked, summary.applied.edits)
     return SeedState(
         exists=True,
         is_written=summary.is_written,

@@ -17,7 +17,12 @@ from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seeded_volume import SeededVolume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.apps.project_binds import TRACKED_LABEL, UNTRACKED_LABEL, SeedState
+from shoal.model.apps.project_binds import (
+    EDITS_LABEL,
+    TRACKED_LABEL,
+    UNTRACKED_LABEL,
+    SeedState,
+)
 
 T = TypeVar("T")
 
@@ -90,7 +95,7 @@ class Seeder:
         place = root.parent if isinstance(volume, ReplicatedVolume) else self.volumes.directory
         return partial(_work_on, root, partial(new_staging_directory, place), work)
 
-    async def state(self, volume: Volume) -> SeedState:
+    async def state(self, volume: Volume, *, with_files: bool = False) -> SeedState:
         """Check a volume for writes; during a long seeding, return its recorded state."""
         async with AsyncExitStack() as stack:
             try:
@@ -98,7 +103,7 @@ class Seeder:
                     await stack.enter_async_context(self.lock(volume.name))
             except TimeoutError:
                 return await self.recorded_state(volume)
-            return await self.run_on(volume, SeededVolume.state)
+            return await self.run_on(volume, partial(SeededVolume.state, with_files=with_files))
 
     async def recorded_state(self, volume: Volume) -> SeedState:
         """Return the state as of the last check, without reading the volume's files."""
@@ -109,7 +114,11 @@ class Seeder:
         """Return a volume's labels plus labels for its last seed, to move the volume."""
         file = RecordFile(Path(volume.mountpoint))
         seed = await self.volumes.on_files(volume.name, file.last_seed) or Seed()
-        images = {TRACKED_LABEL: seed.tracked, UNTRACKED_LABEL: seed.untracked}
+        images = {
+            TRACKED_LABEL: seed.tracked,
+            UNTRACKED_LABEL: seed.untracked,
+            EDITS_LABEL: seed.edits,
+        }
         kept = {key: value for key, value in volume.labels.items() if key not in images}
         return kept | {label: image for label, image in images.items() if image}
 

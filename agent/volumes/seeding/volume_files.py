@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from agent.runtime.oci import rootfs
 from agent.volumes.progress import Progress
-from agent.volumes.seeding.databases import MARKER_NAMES, main_file, with_journals
 from agent.volumes.seeding.entries import (
     ROOT,
     Entries,
@@ -29,6 +28,7 @@ from agent.volumes.seeding.entries import (
 )
 from agent.volumes.seeding.record import Record
 from agent.volumes.seeding.seed_files import entry_of, link_digest, read_content
+from shoal.model.volumes.database_files import MARKER_NAMES, main_file, with_journals
 
 MAX_VERIFIED_BYTES = 256 << 20
 """Untracked bytes that a scan rehashes, as after `chown -R`; the rest count as written."""

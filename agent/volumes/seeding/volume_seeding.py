@@ -14,10 +14,18 @@ from msgspec.structs import replace
 from agent.images.progress import PullProgress
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from agent.volumes.image_content import is_empty
+from agent.volumes.progress import Progress
 from agent.volumes.records import Volume
 from agent.volumes.seeding.entries import Entries
 from agent.volumes.seeding.plan import OtherUsers
-from agent.volumes.seeding.record import Seed, ServiceSeed, Summary, is_due, with_service
+from agent.volumes.seeding.record import (
+    Seed,
+    ServiceSeed,
+    Summary,
+    changes_untracked,
+    is_due,
+    with_service,
+)
 from agent.volumes.seeding.record_file import RecordFile
 from agent.volumes.seeding.seed_files import SeedDirectories, list_seed
 from agent.volumes.seeding.seeded_volume import SeededVolume, UnpackedSeed
@@ -149,10 +157,17 @@ class VolumeSeeding:
         is_required = is_incomplete or await self._on_files(
             partial(is_empty, Path(volume.mountpoint))
         )
+        has_originals = not seed.edits and await self._on_files(file.originals.exists)
+        is_wanted = has_originals or changes_untracked(summary, seed)
+        skip = (is_written or is_held) and (is_data_image(seed.untracked) or not is_wanted)
         async with self._unpacked(
-            seed, skip_untracked=is_written or is_held, is_required=is_required
+            seed, skip_untracked=skip, is_required=is_required and not (is_written or is_held)
         ) as unpacked:
-            listed = await self._with_entries(unpacked)
+            files = unpacked
+            if has_originals and is_written and unpacked.directories.untracked is None:
+                directories = replace(unpacked.directories, edits=file.originals)
+                files = replace(unpacked, directories=directories)
+            listed = await self._with_entries(files)
             if may_update:
                 others = self._other_users() or OtherUsers()
                 update = partial(
@@ -171,9 +186,11 @@ class VolumeSeeding:
 
     async def _with_entries(self, unpacked: UnpackedSeed) -> UnpackedSeed:
         if (directories := unpacked.directories) not in self._listed:
-            entries = await self._seeder.run(
-                self.request.volume, partial(list_seed, directories)
-            )
+            name, work = self.request.volume, partial(list_seed, directories)
+            if directories.edits is not None and not unpacked.seed.edits:  # beside the volume
+                entries = await self._on_files(partial(work, Progress()))
+            else:
+                entries = await self._seeder.run(name, work)
             self._listed = {directories: entries}
         return replace(unpacked, entries=self._listed[directories])
 
@@ -183,9 +200,11 @@ class VolumeSeeding:
     ) -> AsyncIterator[UnpackedSeed]:
         """Yield a seed's unpacked images; the untracked one is optional unless required."""
         async with AsyncExitStack() as stack:
-            tracked = untracked = None
+            tracked = untracked = edits = None
             if seed.tracked:
                 tracked = await stack.enter_async_context(self._images.unpacked(seed.tracked))
+            if seed.edits:
+                edits = await stack.enter_async_context(self._images.unpacked(seed.edits))
             is_gone = seed.untracked in self._missing and not is_required
             if seed.untracked and not skip_untracked and not is_gone:
                 try:
@@ -195,11 +214,13 @@ class VolumeSeeding:
                     self._missing.add(seed.untracked)
                     if is_required:
                         raise RuntimeFailure(self._lost_data()) from error
-            if not all(path.is_dir() for path in (tracked, untracked) if path is not None):
+            if not all(
+                path.is_dir() for path in (tracked, untracked, edits) if path is not None
+            ):
                 raise RuntimeFailure(
                     f"the seed of volume {self.request.volume} is not a directory"
                 )
-            directories = SeedDirectories(tracked=tracked, untracked=untracked)
+            directories = SeedDirectories(tracked=tracked, untracked=untracked, edits=edits)
             yield UnpackedSeed(seed=seed, directories=directories)
 
     def _lost_data(self) -> str:

@@ -51,7 +51,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def keeps_data(self) -> bool:
-        """Whether the volume may hold app data, and so gets no untracked files."""
+        """Whether the volume may hold app data, and so gets untracked files only as edits."""
         return self.state.may_be_written or (self.local is not None and self.local.is_written)
 
     @property
@@ -71,8 +71,13 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
         return self.local.untracked if self.local is not None and is_used else None
 
     @property
+    def edits(self) -> Content | None:
+        is_used = self.volume is not None and self.is_known and self.keeps_data
+        return self.local.edits if self.local is not None and is_used else None
+
+    @property
     def contents(self) -> list[Content]:
-        return [content for content in (self.tracked, self.untracked) if content is not None]
+        return [c for c in (self.tracked, self.untracked, self.edits) if c is not None]
 
     @property
     def lacks_upload(self) -> bool:
@@ -82,12 +87,12 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     def images(self) -> Images:
         """The images to mount; in a plan, content not yet uploaded has a placeholder digest."""
         current, volume = self.current or Images(), self.wanted_volume
-        if self.tracked is None and volume is not None and (self.keeps_data or volume.is_file):
+        if volume is not None and self.keeps_data:
+            tracked, edits = self._image(self.tracked), self._image(self.edits)
+            return Images(tracked or current.tracked, current.untracked, edits or current.edits)
+        if self.tracked is None and volume is not None and volume.is_file:
             return current
-        untracked = self._image(self.untracked, untracked=True)
-        return Images(
-            self._image(self.tracked), current.untracked if self.keeps_data else untracked
-        )
+        return Images(self._image(self.tracked), self._image(self.untracked, untracked=True))
 
     def _image(self, content: Content | None, *, untracked: bool = False) -> str:
         if content is None:

@@ -55,7 +55,7 @@ class ReusableImages:
         """
         images = list(filter(is_uploaded, dict.fromkeys((*preferred, *self._in_specs(volume)))))
         trusted = [image for image in images if image in self._trusted]
-        if trusted != images and not caller_is_limited() and await self._is_privileged(users):
+        if trusted != images and not caller_is_limited() and await self.is_privileged(users):
             images = trusted
         reusable: dict[str, str] = {}
         for image in images:
@@ -72,7 +72,7 @@ class ReusableImages:
             elif volume and mount.source == volume:
                 yield from seed_images(mount)
 
-    async def _is_privileged(self, specs: Sequence[ServiceSpec]) -> bool:
+    async def is_privileged(self, specs: Sequence[ServiceSpec]) -> bool:
         try:
             return any([await self._operations.writer.privileges(spec) for spec in specs])
         except Unavailable:

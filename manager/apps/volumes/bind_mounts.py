@@ -11,7 +11,9 @@ from manager.apps.compose.project_binds import path_below
 from manager.apps.volumes.bind_layout import Layout
 from shoal.model.apps.project_binds import (
     CONTENT_ROOT,
+    EDITS_LABEL,
     PATH_LABEL,
+    SEED_LABELS,
     TRACKED_LABEL,
     UNTRACKED_LABEL,
     bind_path,
@@ -28,13 +30,14 @@ class Images(msgspec.Struct, frozen=True):
 
     tracked: str = ""
     untracked: str = ""
+    edits: str = ""
 
     @classmethod
     def of(cls, mount: Mount) -> "Images":
         if mount.type == "image":
             return cls(mount.source)
         labels = mount.volume_options.labels if mount.volume_options else {}
-        return cls(labels.get(TRACKED_LABEL, ""), labels.get(UNTRACKED_LABEL, ""))
+        return cls(*(labels.get(name, "") for name in SEED_LABELS))
 
 
 class BindMounts(msgspec.Struct, frozen=True):
@@ -120,6 +123,7 @@ def _with_seed(mount: Mount, images: Images) -> Mount:
         **options.labels,
         TRACKED_LABEL: images.tracked,
         UNTRACKED_LABEL: images.untracked,
+        EDITS_LABEL: images.edits,
     }
     labels = {name: value for name, value in labels.items() if value}
     return replace(mount, volume_options=replace(options, labels=labels))

@@ -8,13 +8,13 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind, chosen_services
 from manager.apps.compose.conversion import convert
 from manager.apps.records.versions import current_specs
-from manager.apps.volumes import bind_notices
+from manager.apps.volumes import bind_notices, file_edits
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages
 from manager.apps.volumes.bind_layout import Layout, layout_of
@@ -61,7 +61,8 @@ class ProjectBinds:
     async def roots(self) -> list[BindRoot]:
         """Return the project paths that the client must scan for files to upload."""
         _, layout, roots = await self._survey(await self._document(has_files=True))
-        return [
+        sent = await self._sent_states(roots)
+        found = [
             BindRoot(
                 path=path,
                 volume=root.volume.name if root.volume is not None else "",
@@ -72,6 +73,25 @@ class ProjectBinds:
             )
             for path, root in roots.items()
         ]
+        return [
+            file_edits.with_sent(self._view, bind, roots[bind.path], sent[bind.volume])
+            if bind.volume in sent
+            else bind
+            for bind in found
+        ]
+
+    async def _sent_states(self, roots: Mapping[str, Root]) -> dict[str, VolumeState]:
+        """Ask what earlier deploys have sent to the written volumes that the caller may see."""
+        names = []
+        for root in roots.values():
+            if root.volume is not None and root.is_known and root.state.is_written:
+                name = root.volume.name
+                specs = (service.spec for service in self._view.services())
+                users = [s for s in specs if any(m.source == name for m in mounts_in(s))]
+                users.append(root.service)
+                if not (caller_is_limited() and await self._reusable.is_privileged(users)):
+                    names.append(name)
+        return await volume_states(self._view, names, self._ask, with_files=True)
 
     async def resolved(self) -> tuple[AppSpec, BindOutcome]:
         """Return the app with bind mounts added to the selected services' specs."""
@@ -101,7 +121,14 @@ class ProjectBinds:
             risks=tuple(self._risks(app, roots)),
         )
         services = {**app.services, **{key: mounts.added_to(s) for key, s in chosen.items()}}
+        app = replace(app, warnings=(*app.warnings, *self._warnings(chosen, mounts, roots)))
         return replace(app, services=services, notices=(*app.notices, *notices)), outcome
+
+    def _warnings(
+        self, chosen: Mapping[str, AppService], mounts: BindMounts, roots: Mapping[str, Root]
+    ) -> Iterator[str]:
+        for root in roots.values():
+            yield from file_edits.unsent_warnings(root, chosen.values(), mounts)
 
     def _chosen(self, app: AppSpec) -> dict[str, AppService]:
         keys = chosen_services(app, self._request)
@@ -165,7 +192,7 @@ class ProjectBinds:
         state = self._states.get(name, VolumeState())
         sharing = [s for s in self._current.values() if name in bind_volumes([s]).values()]
         current = self._current_images(uses, name, sharing)
-        preferred = (current.tracked, current.untracked) if current is not None else ()
+        preferred = astuple(current) if current is not None else ()
         specs = [*(spec for spec, _ in uses), *sharing]
         return Root(
             path=path,
@@ -196,6 +223,7 @@ class ProjectBinds:
     def _risks(self, app: AppSpec, roots: Mapping[str, Root]) -> Iterator[RiskyChange]:
         for root in roots.values():
             yield from bind_notices.root_risks(root)
+            yield from file_edits.edit_risks(root)
         former = {
             volume.name: path
             for path, volume in self._known.items()

@@ -41,7 +41,12 @@ class VolumeState(msgspec.Struct, frozen=True):
 
 
 async def volume_states(
-    view: View, volumes: Iterable[str], ask: AskAgent, seconds: float = _SECONDS
+    view: View,
+    volumes: Iterable[str],
+    ask: AskAgent,
+    seconds: float = _SECONDS,
+    *,
+    with_files: bool = False,
 ) -> dict[str, VolumeState]:
     """Return each volume's state. A node slower than `seconds` counts as `silent`."""
     queries = NodeQueries(ask, seconds)
@@ -49,7 +54,8 @@ async def volume_states(
     async def state_on(node: Node, volume: str) -> SeedState | None:
         if node.state is not NodeState.READY:
             return None
-        target = f"{VOLUME_SEED_STATE.path()}?{urlencode({'name': volume})}"
+        query = {"name": volume} | ({"files": "1"} if with_files else {})
+        target = f"{VOLUME_SEED_STATE.path()}?{urlencode(query)}"
         return await queries.read_or_none(node.id, target, SeedState)
 
     async with asyncio.TaskGroup() as group:

@@ -5,6 +5,7 @@ import sys
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
+from enum import Enum, auto
 from typing import TypeVar
 
 from msgspec import Struct
@@ -45,17 +46,24 @@ _BAR_CELLS = 20
 _QUIET_SECONDS, _REFRESH_SECONDS = 0.5, 5.0
 
 
+class _Role(Enum):
+    TRACKED = auto()
+    UNTRACKED = auto()
+    EDITS = auto()
+
+
 class _Part(Struct, kw_only=True):
-    """Either the tracked or the untracked files of a bind root."""
+    """The files of a bind root that become one image."""
 
     scan: Scan
-    is_untracked: bool
+    role: _Role
+    entries: list[Entry]
     ownership: Ownership
     content: Content = Content(digest="")
 
     @property
-    def entries(self) -> list[Entry]:
-        return self.scan.untracked if self.is_untracked else self.scan.tracked
+    def is_untracked(self) -> bool:
+        return self.role is _Role.UNTRACKED
 
     @property
     def needs_upload(self) -> bool:
@@ -152,11 +160,15 @@ class BindFiles:
             self._show_total(scan, "Unchanged" if is_known else "Read")
 
     def _parts_of(self, scan: Scan) -> Iterator[_Part]:
-        if scan.is_data_only:
-            return
         folder = self._project.directory.stat()
-        for is_untracked, entries in ((False, scan.tracked), (True, scan.untracked)):
-            is_in_clones = not is_untracked and bool(scan.git_files or not scan.root.volume)
+        for role, entries in (
+            (_Role.TRACKED, [] if scan.is_data_only else scan.tracked),
+            (_Role.UNTRACKED, scan.untracked),
+            (_Role.EDITS, scan.edits.entries),
+        ):
+            is_in_clones = role is _Role.TRACKED and bool(
+                scan.git_files or not scan.root.volume
+            )
             ownership = Ownership(
                 clone=(folder.st_uid, folder.st_gid) if is_in_clones else None,
                 is_ignored=sys.platform == "darwin",
@@ -166,7 +178,7 @@ class BindFiles:
             content = Content(digest="", files=files, size=sum(entry.size for entry in entries))
             if entries:
                 yield _Part(
-                    scan=scan, is_untracked=is_untracked, ownership=ownership, content=content
+                    scan=scan, role=role, entries=entries, ownership=ownership, content=content
                 )
 
     async def _upload(self, part: _Part) -> None:
@@ -212,12 +224,14 @@ class BindFiles:
                 self._show(part.scan, "Uploading" if is_upload else "Reading", bar)
 
     def _binds(self) -> dict[str, LocalBind]:
-        contents = {(p.scan.root.path, p.is_untracked): p.content for p in self._parts}
+        contents = {(p.scan.root.path, p.role): p.content for p in self._parts}
         return {
             scan.root.path: LocalBind(
                 kind=scan.kind,
-                tracked=contents.get((scan.root.path, False)),
-                untracked=contents.get((scan.root.path, True)),
+                tracked=contents.get((scan.root.path, _Role.TRACKED)),
+                untracked=contents.get((scan.root.path, _Role.UNTRACKED)),
+                edits=contents.get((scan.root.path, _Role.EDITS)),
+                report=scan.edits.report,
                 is_written=scan.root.is_written,
             )
             for scan in self._scans

@@ -7,9 +7,10 @@ import threading
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
+from shoal.cli.binds.edits import Comparison, Edits
 from shoal.cli.binds.entries import Entry, Source, entry_of
 from shoal.cli.binds.git import has_history, tracked_files
 from shoal.cli.compose.relative_binds import leaves_project, real_source
@@ -27,7 +28,7 @@ class LeftOut(Struct, kw_only=True):
     """Untracked files that are not uploaded, because the app has written to the volume.
 
     Attributes:
-        names: the top-level paths.
+        names: the top-level paths, or the only such file below one.
         is_complete: every file was counted.
     """
 
@@ -43,10 +44,11 @@ class Scan(Struct, kw_only=True):
     Attributes:
         git_files: the files that Git tracks; None without a repository.
         is_data_only: the app has written to the volume, and Git has never tracked a file here.
-            Nothing is uploaded, since an empty file list would restart the service, or delete
-            the last deploy's files if this copy of the project lacks `.git`.
+            Only `edits` are uploaded, since an empty file list would restart the service, or
+            delete the last deploy's files if this copy of the project lacks `.git`.
         tracked: entries that Git tracks; for a read-only bind, all entries.
         untracked: the other entries to upload; empty if they are in `left_out`.
+        edits: how the folder differs from what a written volume has got earlier.
         special: sockets, FIFOs and devices, which are skipped.
         repositories: entries named `.git`, which are skipped.
     """
@@ -59,6 +61,7 @@ class Scan(Struct, kw_only=True):
     tracked: list[Entry] = []
     untracked: list[Entry] = []
     left_out: LeftOut
+    edits: Edits = field(default_factory=Edits)
     special: list[str] = []
     repositories: list[str] = []
 
@@ -81,6 +84,12 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
         scan.git_files = tracked_files(project.resolve(), source.path)
     if root.is_written and not scan.git_files:
         scan.is_data_only = not has_history(project.resolve(), source.path)
+    if root.is_written and root.sent and scan.kind is not PathKind.MISSING:
+        git_files = scan.git_files or ()
+        comparison = Comparison(source, root, git_files, keeps_tracked=scan.is_data_only)
+        scan.edits = comparison.run(stop)
+        if scan.edits.tracked:
+            scan.git_files, scan.is_data_only = frozenset(scan.edits.tracked), False
     _Walk(scan, stop).run()
     return scan
 
@@ -162,6 +171,10 @@ class _Walk:
         self._excluded = {posixpath.normpath(name) for name in scan.root.excluded}
         self._above_files = {parent for name in self._files for parent in _parents(name)}
         self._above_mounts = {parent for name in self._excluded for parent in _parents(name)}
+        compared = scan.edits.compared
+        if scan.kind is PathKind.FILE and compared:
+            compared = {""}
+        self._compared = set(map(scan.source.path_of, compared))
         self._pending: list[Entry] = []  # tracked directories not yet added to `untracked`
 
     def run(self) -> None:
@@ -265,15 +278,18 @@ class _Walk:
     def _leave_out(self, name: str) -> None:
         """Record a skipped path and count its files, within limits and permissions."""
         left_out, waiting = self._scan.left_out, [self._source.path_of(name)]
-        before = left_out.files
+        before, first = left_out.files, ""
         is_complete = True
-        while waiting and self._counted < _MAX_COUNTED:
+        while waiting and (waiting[-1] in self._compared or self._counted < _MAX_COUNTED):
+            if (path := waiting.pop()) in self._compared:
+                continue
             self._counted += 1
             try:
-                found = os.lstat(path := waiting.pop())
+                found = os.lstat(path)
                 if stat.S_ISDIR(found.st_mode):
                     waiting += (f"{path}/{child}" for child in os.listdir(path))
                 else:
+                    first = first or os.path.relpath(path, self._source.path)
                     left_out.files += 1
                     left_out.size += found.st_size
             except OSError:
@@ -281,4 +297,5 @@ class _Walk:
         is_complete = is_complete and not waiting
         left_out.is_complete &= is_complete
         if left_out.files > before or not is_complete:
-            left_out.names.append(name)
+            is_single = name and is_complete and left_out.files == before + 1
+            left_out.names.append(first if is_single else name)

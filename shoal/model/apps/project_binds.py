@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterator
 from enum import StrEnum
 
+from shoal.model.apps.sent_files import EditReport, SentFiles
 from shoal.model.container import Mount
 from shoal.model.formats.json_names import FullJSON, SwarmJSON
 from shoal.model.spec.service import ServiceSpec
@@ -32,7 +33,9 @@ CONTAINER_USER = 0x7FFF_FFFE
 PATH_LABEL = "io.shoal.bind.path"
 TRACKED_LABEL = "io.shoal.bind.tracked"
 UNTRACKED_LABEL = "io.shoal.bind.untracked"
+EDITS_LABEL = "io.shoal.bind.edits"
 """Labels in a mount's volume options: the path in the project, and the images of its seed."""
+SEED_LABELS = (TRACKED_LABEL, UNTRACKED_LABEL, EDITS_LABEL)
 
 _FILES_REPOSITORY = "shoal.invalid/files"
 _DATA_REPOSITORY = "shoal.invalid/data"
@@ -71,12 +74,15 @@ class LocalBind(SwarmJSON, frozen=True, kw_only=True):
             files that Git tracks; None if the path is missing.
         untracked: the other files of a volume. None if there are none, or if `is_written`.
         is_written: the app has written to the volume, so untracked files were skipped.
+        edits: if `is_written`, the untracked files to update. None keeps the last ones.
     """
 
     kind: str
     tracked: Content | None = None
     untracked: Content | None = None
     is_written: bool = False
+    edits: Content | None = None
+    report: EditReport = EditReport()
 
 
 class BindRoot(FullJSON, frozen=True, kw_only=True):
@@ -88,8 +94,12 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
         excluded: relative paths below it that are separate volumes. Only an empty mount point
             is sent for each.
         is_new: no node has the volume yet.
-        is_written: the app has written to the volume, so untracked files are left out.
+        is_written: the app has written to the volume, so untracked files go only as edits.
         known: digests of contents that need no upload.
+        sent: if `is_written`, what each copy of the volume has got from earlier deploys.
+        why_unlisted: why `sent` lacks a copy.
+        has_pending_edits: the services have edits that the volume has not got yet, so `sent`
+            does not show whether they are still wanted.
     """
 
     path: str
@@ -98,6 +108,9 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
     is_new: bool = False
     is_written: bool = False
     known: tuple[str, ...] = ()
+    sent: tuple[SentFiles, ...] = ()
+    why_unlisted: str = ""
+    has_pending_edits: bool = False
 
 
 class UploadedFiles(FullJSON, frozen=True, kw_only=True):
@@ -115,6 +128,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
         changed: a sample of the seeded files that the app has changed or deleted.
         left_out: a sample of the files that the last seeding skipped, to keep the app's
             versions.
+        sent: only with `?files=1`, for a written volume that has a seed record.
     """
 
     exists: bool = False
@@ -124,6 +138,7 @@ class SeedState(FullJSON, frozen=True, kw_only=True):
     changed_count: int = 0
     left_out: tuple[str, ...] = ()
     left_out_count: int = 0
+    sent: SentFiles | None = None
 
 
 def image_name(content: Content, *, untracked: bool = False) -> str:
@@ -163,7 +178,7 @@ def is_data_image(image: str) -> bool:
 def seed_images(mount: Mount) -> Iterator[str]:
     """Yield the images from which a mount's volume is seeded, the tracked files first."""
     labels = mount.volume_options.labels if mount.volume_options is not None else {}
-    yield from (labels[name] for name in (TRACKED_LABEL, UNTRACKED_LABEL) if labels.get(name))
+    yield from (labels[name] for name in SEED_LABELS if labels.get(name))
 
 
 def file_images(spec: ServiceSpec) -> Iterator[str]:

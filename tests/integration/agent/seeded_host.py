@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
 from typing_extensions import override
 
 from agent.disk import renames
@@ -57,6 +58,9 @@ class SeededHost:
             untracked=self._upload(untracked, kind) if untracked else "",
         )
 
+    def edited(self, seed: Seed, edits: Files) -> Seed:
+        return replace(seed, edits=self._upload(edits, "files"))
+
     def _upload(self, files: Files, kind: str) -> str:
         digest = hashlib.sha256(repr(sorted(files.items())).encode()).hexdigest()
         name = f"shoal.invalid/{kind}:{digest}"
@@ -87,8 +91,8 @@ class SeededHost:
         await seeding.prepare()
         await seeding.apply()
 
-    async def state(self) -> SeedState:
-        return await self.seeder.state(self.volumes.get("data"))
+    async def state(self, *, with_files: bool = False) -> SeedState:
+        return await self.seeder.state(self.volumes.get("data"), with_files=with_files)
 
     async def replace_by_copy(self, *, is_move: bool) -> None:
         """Replace the volume like the archive route. A restore omits its labels."""

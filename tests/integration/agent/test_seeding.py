@@ -117,10 +117,9 @@ async def test_written_volume_updates_only_tracked_files_unchanged_by_app(
     await host.start(seed)
 
     assert host.files() == {"conf": "2", "edited": "A", "created": "A", "new/file": "2"}
-    assert seed.untracked not in host.fetched
     state = await host.state()
     assert state.changed == ("deleted", "edited")
-    assert state.left_out == ("created", "deleted", "edited")
+    assert state.left_out == ("created", "deleted", "edited", "laptop.db")
 
 
 async def test_volume_stays_marked_as_written_after_restart(host: SeededHost) -> None:

@@ -31,6 +31,7 @@ class History:
         self.written: dict[str, str] = {}
         self.deleted: set[str] = set()
         self.touched: set[str] = set()
+        self.forgotten: set[str] = set()
         self.is_written = False
         self.counter = itertools.count(100)
         self.log: list[object] = []
@@ -84,7 +85,7 @@ class History:
         return not any(parent in files for parent in with_parents(parent_of(path)))
 
     def _note_deletion(self, path: str) -> None:
-        if self.written.pop(path, None) is None:
+        if self.written.pop(path, None) is None and path not in self.forgotten:
             self.deleted.add(path)
         self.touched.add(path)
 
@@ -117,7 +118,11 @@ class History:
         assert self.written.items() <= files.items()
         assert not self.deleted & files.keys()
         if self.is_written or self.written:
-            assert {c for c in files.values() if c[0] == "U"} <= set(before.values())
+            untracked = {path for path, content in files.items() if content[0] == "U"}
+            assert untracked <= before.keys()
+            assert all(files[p] == before[p] for p in untracked if p.startswith("pg/P"))
+            kept = {path for path, content in before.items() if content[0] == "U"}
+            assert all((self.host.root / p).exists() for p in kept if not p.startswith("c/"))
         for database in DATABASES:
             is_database = database[0] in before or database[0] == "s.db"
             if is_database and self.written.keys() & database:
@@ -148,6 +153,7 @@ class History:
                 await self.host.replace_by_copy(is_move=self.rng.random() < 0.5)
                 # The new record knows only the tracked files of the current seed.
                 self.deleted &= self.versions[current][0].keys()
+                self.forgotten = self.host.files().keys() - self.versions[current][0].keys()
                 self.is_written = False
                 await self.deploy(current)
             elif event == "race":

@@ -225,7 +225,7 @@ def test_written_volume_gets_only_tracked_files(tmp_path: Path) -> None:
     found = scan(tmp_path, is_written=True)
     assert (names(found.tracked), found.untracked) == (["", "conf", "conf/a"], [])
     (notice,) = scan_notices(found)
-    assert notice.endswith("3 untracked files (214.7 GB): ./data/conf/b, ./data/db")
+    assert "3 untracked files (214.7 GB): ./data/conf/b, ./data/db. To send" in notice
     write_files(tmp_path, {"data/conf/log": ""})
     check_unchanged(found, threading.Event())
 

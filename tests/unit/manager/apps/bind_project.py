@@ -5,8 +5,12 @@ from hashlib import sha256
 from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
+from msgspec.structs import replace
+
 from manager.apps.commands.deployer import Deployer
+from manager.store import keys
 from manager.store.codec import encode
+from manager.store.kv import Put
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.apps.project_binds import (
     BindRoot,
@@ -18,10 +22,13 @@ from shoal.model.apps.project_binds import (
     image_name,
     seed_images,
 )
+from shoal.model.apps.sent_files import EditReport
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.container import Mount
 from shoal.model.defaults import mounts_in
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+from shoal.model.objects import NodeReport
 from tests.unit.manager.apps.app_cluster import APP, AppCluster
 
 
@@ -32,6 +39,8 @@ class Local(NamedTuple):
     untracked: str = ""
     kind: PathKind = PathKind.DIRECTORY
     size: int = 1000
+    edits: str = ""
+    report: EditReport = EditReport()
 
 
 def binding(*volumes: str, **more: Any) -> dict[str, Any]:
@@ -92,6 +101,16 @@ class BindProject:
                     self.states[mount.source] = SeedState(exists=True, applied=applied)
         return verdict
 
+    async def report_capabilities(self, without: str = "") -> None:
+        """Let the nodes report this version's capabilities, except the node `without`."""
+        for node in list(self.cluster.memory.nodes()):
+            if node.hostname != without:
+                engine = replace(node.description.engine, plugins=(OWN_CAPABILITIES,))
+                description = replace(node.description, engine=engine)
+                report = encode(NodeReport(description=description, addr=node.addr))
+                put = Put(keys.describe_key(node.id).encode(), report)
+                await self.cluster.manager.kv.txn((), (put,))
+
     def write_to(self, volume: str, **more: Any) -> None:
         self.states[volume] = SeedState(exists=True, is_written=True, **more)
 
@@ -125,6 +144,8 @@ class BindProject:
             tracked=content(local.tracked, untracked=False),
             untracked=None if root.is_written else content(local.untracked, untracked=True),
             is_written=root.is_written,
+            edits=content(local.edits, untracked=False) if root.sent else None,
+            report=local.report if root.sent else EditReport(),
         )
 
     async def _answer(

@@ -1,0 +1,110 @@
+"""The basis, risks and warnings of edits to a volume that the app has written to. Pure."""
+
+import posixpath
+from collections.abc import Iterable, Iterator
+from shlex import quote
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import AppService
+from manager.apps.compose.project_binds import path_below
+from manager.apps.volumes.bind_contents import Root
+from manager.apps.volumes.bind_mounts import BindMounts, Images
+from manager.apps.volumes.seed_states import VolumeState
+from manager.capabilities import has_capability
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View
+from shoal.model.apps.project_binds import BindRoot, content_digest
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.sent_files import FileNames
+from shoal.model.capabilities import Capability
+from shoal.model.formats.wording import first_names
+
+_NAMED = 5
+
+
+def with_sent(view: View, bind: BindRoot, root: Root, state: VolumeState) -> BindRoot:
+    """Add what the client needs to find its edits; `state` was queried with the files."""
+    needed = Capability.FILE_EDITS
+    answered = {*state.copies, *state.silent}
+    # As the leader, an older manager would delete the image of the edits as unused.
+    old = sorted(
+        name_of(node)
+        for node in view.nodes()
+        if node.manager is not None or name_of(node) in answered
+        if not has_capability(view, node, needed)
+    )
+    if old:
+        why = f"that needs Shoal {needed.since}: upgrade {', '.join(old)}"
+        return replace(bind, why_unlisted=why)
+    sent = tuple(copy.sent for copy in state.copies.values() if copy.sent is not None)
+    unlisted = [n for n, copy in state.copies.items() if copy.is_written and copy.sent is None]
+    why = ""
+    if names := ", ".join(sorted((*unlisted, *state.silent))):
+        why = f"{names} did not list the volume's files: deploy again once a task runs there"
+    edits = content_digest((root.current or Images()).edits)
+    is_pending = bool(edits) and not any(edits in c.applied for c in state.copies.values())
+    return replace(bind, sent=sent, why_unlisted=why, has_pending_edits=is_pending)
+
+
+def edit_risks(root: Root) -> Iterator[RiskyChange]:
+    """Yield the risk of writing untracked files next to the app's data."""
+    if root.volume is None or root.local is None or root.images == root.current:
+        return
+    report = root.local.report
+    effects = [
+        f"{verb} {_names(root, names)}"
+        for verb, names in (("replaces", report.replaced), ("adds", report.added))
+        if names.count
+    ]
+    if effects:
+        text = (
+            f"the deploy {' and '.join(effects)} in volume {root.volume.name}. Git does not"
+            " track that, so check that it is not a development copy. What the app has written"
+            " there is kept"
+        )
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+
+
+def unsent_warnings(
+    root: Root, services: Iterable[AppService], mounts: BindMounts
+) -> Iterator[str]:
+    """Name the edits that the deploy does not send, and say how to send them."""
+    if root.volume is None or (local := root.local) is None:
+        return
+    skipped = local.untracked if root.is_known and root.state.is_written else None
+    if skipped is not None and not root.state.has_applied(skipped.digest):
+        yield (
+            f"{root.path}: its untracked files were not sent, because the app has just written"
+            f" to volume {root.volume.name}. Deploy again to send those that you have edited"
+        )
+    if (conflicts := local.report.conflicts).first:
+        path = _project_path(root, conflicts.first[0])
+        command = f"docker cp {quote(path)} {_destination(path, root, services, mounts)}"
+        yield (
+            f"{_names(root, conflicts)}: not sent, to keep what the app wrote in volume"
+            f" {root.volume.name}. To replace the app's version, which is then lost, run"
+            f" `{command}` and restart the service. Never do that to a database's files"
+        )
+
+
+def _destination(
+    path: str, root: Root, services: Iterable[AppService], mounts: BindMounts
+) -> str:
+    for service in services:
+        for bind in service.binds:
+            rest = path_below(path, bind.path)
+            is_usable = not bind.read_only and mounts.layout.root_of(bind.path) == root.path
+            if rest is not None and is_usable:
+                target = posixpath.normpath(posixpath.join(bind.target, rest))
+                return f"CONTAINER:{quote(target)}"
+    return "CONTAINER:PATH"
+
+
+def _project_path(root: Root, name: str) -> str:
+    is_file = root.volume is not None and root.volume.is_file
+    return root.path if is_file else f"{root.path}/{name}"
+
+
+def _names(root: Root, names: FileNames) -> str:
+    return first_names([_project_path(root, name) for name in names.first], _NAMED, names.count)

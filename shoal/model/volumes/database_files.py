@@ -1,0 +1,92 @@
+"""Recognizes databases, whose files are only consistent as a set. Pure."""
+
+from collections.abc import Collection, Iterator
+from posixpath import basename, dirname, join
+
+_MARKERS = (
+    ("PG_VERSION",),
+    ("ibdata1",),  # MySQL and MariaDB
+    ("mysql.ibd",),
+    ("aria_log_control",),
+    ("WiredTiger",),  # MongoDB
+    ("appendonly.aof.manifest",),  # Redis
+    ("CURRENT", "LOCK"),  # LevelDB and RocksDB
+    ("data.mdb",),  # LMDB
+    ("KEYREGISTRY",),  # Badger
+    ("node.lock",),  # Elasticsearch and OpenSearch
+    ("meta.properties",),  # Kafka
+    (".minio.sys",),
+)
+_WEAK_MARKERS = (
+    ("appendonly.aof.1.base.rdb",),
+    ("CURRENT", "LOG"),  # a copy of LevelDB or RocksDB without its lock
+    ("snap", "wal"),  # etcd
+    ("chunks_head",),  # Prometheus
+    ("influxd.bolt",),
+    ("write.lock",),  # Lucene
+    ("metadata", "store"),  # ClickHouse
+    ("commitlog", "data"),  # Cassandra and ScyllaDB
+    ("schema.DAT",),  # Mnesia, as in RabbitMQ
+    ("node-type.txt",),  # RabbitMQ
+    ("_dbs.couch",),
+    ("neostore",),
+    ("databases", "transactions"),  # Neo4j
+    ("version-2",),  # ZooKeeper
+    ("instance-uid",),  # Meilisearch
+    ("raft_state.json",),  # Qdrant
+    ("meta.inf", "meta.sum"),  # NATS JetStream
+    ("level.dat",),  # a Minecraft world
+    ("HEAD", "objects", "refs"),  # a bare Git repository
+)
+_SUFFIXES = (
+    *(".rdb", ".aof", ".aof.manifest"),  # Redis, whose directory often has its settings too
+    *(".ibd", ".frm", ".MYD", ".MYI", ".MAD", ".MAI", ".wt", ".sst", ".ldb", ".vlog", ".tsm"),
+    *(".mdf", ".ndf", ".ldf", ".mv.db", ".trace.db", ".couch"),
+)
+MARKER_NAMES = frozenset(name for names in (*_MARKERS, *_WEAK_MARKERS) for name in names)
+_JOURNALS = ("-wal", "-shm", "-journal", ".wal")  # SQLite and DuckDB
+
+
+def main_file(path: str) -> str:
+    """Return the database file of a journal; any other path is returned unchanged."""
+    for suffix in _JOURNALS:
+        if path.endswith(suffix) and not f"/{path}".endswith(f"/{suffix}"):
+            return path.removesuffix(suffix)
+    return path
+
+
+def with_journals(path: str) -> Iterator[str]:
+    """Yield a SQLite or DuckDB file's path and its possible journal paths."""
+    main = main_file(path)
+    yield main
+    yield from (main + suffix for suffix in _JOURNALS)
+
+
+class Databases:
+    """Finds the databases in a set of paths, identified by directory or main file.
+
+    `is_cautious` also goes by weaker signs. That is for files that Git does not track, which
+    are more likely to be data.
+    """
+
+    def __init__(self, paths: Collection[str], *, is_cautious: bool = False) -> None:
+        markers = (*_MARKERS, *_WEAK_MARKERS) if is_cautious else _MARKERS
+        marked = {dirname(path) for path in paths if basename(path) in MARKER_NAMES}
+        self._directories = {
+            directory
+            for directory in marked
+            if any(all(join(directory, n) in paths for n in names) for names in markers)
+        }
+        self._files = {main for path in paths if (main := main_file(path)) != path}
+        self._suffixes = _SUFFIXES if is_cautious else ()
+
+    def containing(self, path: str) -> str | None:
+        """Return the outermost database that a path belongs to."""
+        if self._directories:
+            parts = path.split("/")
+            for length in range(len(parts) + 1):
+                if (parent := "/".join(parts[:length])) in self._directories:
+                    return parent
+        if path.endswith(self._suffixes):
+            return path
+        return main if self._files and (main := main_file(path)) in self._files else None

@@ -1,0 +1,229 @@
+"""Edits of untracked files reach a written volume: the real scan with the real seeding."""
+
+import os
+import shutil
+import tempfile
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from agent.volumes.seeding.record import Seed
+from shoal.cli.apps.bind_notices import scan_notices
+from shoal.cli.binds.entries import Entry
+from shoal.cli.binds.scan import Scan, scan_root
+from shoal.model.apps.project_binds import BindRoot
+from shoal.model.apps.sent_files import SMALL_FILE_BYTES
+from tests.integration.agent.seeded_host import Files, SeededHost, write_files
+from tests.project_files import commit_files, git
+
+pytestmark = pytest.mark.root
+
+
+class App:
+    """A project with the bind `./data`, deployed as the client and the manager would."""
+
+    def __init__(self, directory: Path) -> None:
+        self.host = SeededHost(directory / "host")
+        self.project = directory / "project"
+        self.data = self.project / "data"
+        self.seed = Seed()
+        self.kind = "files"
+
+    async def start(self, sent: Files, written: Files) -> None:
+        write_files(self.data, sent)
+        await self.deploy()
+        write_files(self.host.root, written)
+
+    async def deploy(self, edits: Files | None = None) -> Scan:
+        write_files(self.data, edits or {})
+        root, host = BindRoot(path="./data", volume="data"), self.host
+        if "data" in host.volumes:
+            state = await host.state(with_files=True)
+            sent = (state.sent,) if state.sent else ()
+            root = replace(root, is_written=state.is_written, sent=sent)
+        scan = scan_root(self.project, root, threading.Event())
+        seed = host.seed(self._read(scan.tracked), self._read(scan.untracked), self.kind)
+        if not root.is_written:
+            self.seed = seed
+        elif not scan.is_data_only:
+            self.seed = replace(self.seed, tracked=seed.tracked)
+        if scan.edits.entries:
+            self.seed = host.edited(self.seed, self._read(scan.edits.entries))
+        await host.start(self.seed)
+        return scan
+
+    def _read(self, entries: list[Entry]) -> Files:
+        return {e.name: (self.data / e.name).read_text() for e in entries if not e.is_directory}
+
+
+@pytest.fixture
+def app() -> Iterator[App]:
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as directory:
+        yield App(Path(directory))
+
+
+@pytest.mark.parametrize("has_git", [False, True])
+async def test_edit_beside_the_apps_log_is_sent_once(app: App, *, has_git: bool) -> None:
+    tracked = {"readme": "1"} if has_git else {}
+    if has_git:
+        commit_files(app.project, {"data/readme": "1"})
+    await app.start({"app.conf": "1", "sub/b.conf": "1"}, {"app.log": "A"})
+    scan = await app.deploy()
+    assert (scan.edits.entries, list(scan_notices(scan))) == ([], [])
+    scan = await app.deploy({"sub/b.conf": "2"})
+    assert scan.edits.report.replaced.first == ("sub/b.conf",)
+    assert app.host.files() == {"app.conf": "1", "sub/b.conf": "2", "app.log": "A", **tracked}
+    assert not (await app.deploy()).edits.entries
+
+
+@pytest.mark.parametrize(
+    ("database", "written"),
+    [
+        (("pg/PG_VERSION", "pg/base/1", "pg/postgresql.conf"), "pg/pg_wal/2"),
+        (("my/ibdata1", "my/shop/a.ibd"), "my/shop/b.ibd"),
+        (("mongo/WiredTiger", "mongo/a.wt"), "mongo/journal/1"),
+        (("dump.rdb",), "appendonlydir/appendonly.aof.manifest"),
+        (("aof/appendonly.aof.manifest", "aof/base"), "aof/incr"),
+        (("level/CURRENT", "level/LOCK", "level/1.log"), "level/2.sst"),
+        (("member/snap/db", "member/wal/0"), "member/wal/1.tmp"),
+        (("app.db",), "app.db-wal"),
+        (("app.db", "app.db-wal"), "app.db-shm"),
+        (("pg/notes",), "pg/PG_VERSION"),
+    ],
+)
+async def test_unchanged_files_of_a_written_database_stay(
+    app: App, database: tuple[str, ...], written: str
+) -> None:
+    sent = dict.fromkeys(database, "1")
+    await app.start({"app.conf": "1", **sent}, {written: "A"})
+    edits = dict.fromkeys(("app.conf", *database), "2")
+    scan = await app.deploy(edits)
+    assert [entry.name for entry in scan.edits.entries] == ["", "app.conf"]
+    assert "Left out: " in next(scan_notices(scan))
+    expected = {"app.conf": "2", written: "A", **sent}
+    assert app.host.files() == expected
+    await app.host.start(app.host.edited(app.seed, edits))  # it was written after the scan
+    assert app.host.files() == expected
+
+
+async def test_database_that_only_the_folder_shows_is_not_sent(app: App) -> None:
+    await app.start({"app.db": "1"}, {"log": "A"})
+    assert not (await app.deploy({"app.db": "2", "app.db-wal": "2"})).edits.entries
+
+
+async def test_binary_file_is_kept_if_the_app_writes_files_like_it(app: App) -> None:
+    await app.start(dict.fromkeys(("1.seg", "2.seg", "logo.png"), "\0a"), {"2.seg": "\0A"})
+    scan = await app.deploy(dict.fromkeys(("1.seg", "logo.png"), "\0b"))
+    assert scan.edits.conflicts == {"1.seg"}
+    assert app.host.files() == {"1.seg": "\0a", "2.seg": "\0A", "logo.png": "\0b"}
+
+
+async def test_file_that_both_changed_is_named_until_it_is_copied(app: App) -> None:
+    await app.start({"a.conf": "1", "b.conf": "1"}, {"a.conf": "A"})
+    assert not (await app.deploy()).edits.conflicts
+    for _ in range(2):
+        scan = await app.deploy({"a.conf": "22"})
+        assert (scan.edits.conflicts, scan.edits.entries) == ({"a.conf"}, [])
+    write_files(app.host.root, {"a.conf": "22"})
+    assert not (await app.deploy({"b.conf": "2"})).edits.conflicts
+    await app.deploy({"a.conf": "3"})
+    assert app.host.files() == {"a.conf": "3", "b.conf": "2"}
+
+
+async def test_new_file_is_sent_only_if_it_is_like_sent_ones_and_unlike_the_apps(
+    app: App,
+) -> None:
+    await app.start({"a.conf": "1", "1.json": "1"}, {"2.json": "A"})
+    new = {"b.conf": "2", "3.json": "2", "dev.log": "2", "c.conf": "\0", "new/d.conf": "2"}
+    scan = await app.deploy(new)
+    assert app.host.files().keys() == {"a.conf", "b.conf", "1.json", "2.json"}
+    assert scan.left_out.names == ["3.json", "c.conf", "dev.log", "new/d.conf"]
+
+
+async def test_untracked_file_is_never_deleted(app: App) -> None:
+    commit_files(app.project, {"data/keep": "1", "data/settings": "1"})
+    await app.start({"a.conf": "1", "b.conf": "1"}, {"log": "A"})
+    (app.data / "a.conf").unlink()
+    git(app.project, "rm", "--cached", "data/settings")
+    scan = await app.deploy({"b.conf": "2"})
+    assert "stay there: ./data/a.conf" in next(scan_notices(scan))
+    assert app.host.files().keys() == {"keep", "settings", "a.conf", "b.conf", "log"}
+
+
+async def test_copy_without_the_repository_updates_tracked_files(app: App) -> None:
+    commit_files(app.project, {"data/a": "1", "data/b": "1"})
+    await app.start({}, {"log": "A"})
+    shutil.rmtree(app.project / ".git")
+    assert (await app.deploy()).is_data_only
+    await app.deploy({"a": "2"})
+    assert app.host.files() == {"a": "2", "b": "1", "log": "A"}
+    (app.data / "b").unlink()
+    assert "./data/a: not sent" in next(scan_notices(await app.deploy({"a": "3"})))
+    assert app.host.files() == {"a": "2", "b": "1", "log": "A"}
+
+
+@pytest.mark.parametrize("kind", ["files", "data"])
+async def test_rollback_undoes_edits(app: App, kind: str) -> None:
+    app.kind = kind
+    await app.start({"a": "1", "d/b": "1"}, {"log": "A"})
+    seeds = [(app.seed, app.host.files())]
+    if kind == "data":
+        shutil.rmtree(app.host.image(app.seed.untracked))
+    for edits in ({"a": "2"}, {"d/b": "2"}):
+        await app.deploy(edits)
+        seeds.append((app.seed, app.host.files()))
+    mode = (app.host.root / "d").stat().st_mode
+    for seed, files in (seeds[1], seeds[0], seeds[2], seeds[0]):
+        await app.host.start(seed)
+        assert (app.host.files(), (await app.host.state()).left_out) == (files, ())
+    assert (app.host.root / "d").stat().st_mode == mode
+    await app.deploy()
+    assert app.host.files() == seeds[2][1]
+
+
+@pytest.mark.parametrize("is_move", [True, False])
+async def test_edits_continue_after_a_move_or_restore(app: App, *, is_move: bool) -> None:
+    await app.start({"a": "1", "b": "1", "c": "1"}, {"c": "A"})
+    first = app.seed
+    await app.deploy({"a": "2"})
+    await app.host.replace_by_copy(is_move=is_move)
+    await app.host.start(app.seed)
+    await app.deploy(dict.fromkeys("abc", "3"))
+    assert app.host.files() == {"a": "3", "b": "3", "c": "A"}
+    await app.host.start(first)
+    assert app.host.files() == {"a": "1", "b": "1", "c": "A"}
+
+
+async def test_lost_volume_is_filled_with_the_edits(app: App) -> None:
+    await app.start({"a": "1", "db/PG_VERSION": "1"}, {"log": "A"})
+    await app.deploy({"a": "2"})
+    app.host.volumes.remove("data")
+    await app.host.start(app.seed)
+    assert app.host.files() == {"a": "2", "db/PG_VERSION": "1"}
+
+
+async def test_first_write_during_the_deploy_does_not_lose_the_edit(app: App) -> None:
+    await app.start({"a": "1", "gone": "1", "x.bin": "\0a"}, {"shutdown.log": "A"})
+    await app.host.start(app.host.seed({}, {"a": "2", "x.bin": "\0b", "new": "2"}))
+    assert app.host.files() == {"a": "2", "gone": "1", "x.bin": "\0a", "shutdown.log": "A"}
+    assert (await app.host.state()).left_out == ("new", "x.bin")
+
+
+async def test_large_file_is_read_only_if_its_time_differs(app: App) -> None:
+    await app.start({"model": "1" * (SMALL_FILE_BYTES + 1)}, {"log": "A"})
+    write_files(app.data, {"model": "2" * (SMALL_FILE_BYTES + 1)})
+    shutil.copystat(app.host.root / "model", app.data / "model")
+    assert not (await app.deploy()).edits.entries
+    os.utime(app.data / "model", (0, 5))
+    assert (await app.deploy()).edits.replaced == {"model"}
+
+
+async def test_symlink_in_the_folder_is_not_followed_to_an_edit(app: App) -> None:
+    await app.start({"d/a.conf": "1"}, {"log": "A"})
+    write_files(app.project, {"outside/a.conf": "2", "outside/b.conf": "2"})
+    shutil.rmtree(app.data / "d")
+    (app.data / "d").symlink_to("../outside")
+    assert not (await app.deploy()).edits.entries

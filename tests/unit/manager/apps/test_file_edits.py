@@ -1,0 +1,76 @@
+"""Deploys of edited untracked files to a volume that the app has written to."""
+
+from msgspec.structs import replace
+
+from manager.apps.volumes.bind_mounts import Images
+from shoal.model.apps.project_binds import content_digest, file_images
+from shoal.model.apps.sent_files import EditReport, FileNames, SentFiles
+from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
+from tests.unit.manager.apps.bind_project import BindProject, Local, binding
+
+CONFIG = project(web=binding("./config:/etc/app"))
+ONE = FileNames(first=("app.conf",), count=1)
+EDITED = {"./config": Local(edits="2", report=EditReport(replaced=ONE))}
+
+
+async def written(shop: AppCluster, *, old_node: str = "") -> BindProject:
+    app = BindProject(shop)
+    await app.report_capabilities(without=old_node)
+    app.folder = {"./config": Local(untracked="1")}
+    await app.deploy(CONFIG)
+    app.write_to("shop_config", sent=SentFiles())
+    return app
+
+
+@simulated
+async def test_edit_is_a_risk_and_part_of_the_version(shop: AppCluster) -> None:
+    app = await written(shop)
+    first = Images.of(app.mounts("web")["/etc/app"])
+    assert not (await app.deploy(CONFIG)).changed
+    app.folder = EDITED
+    plan = await app.plan(CONFIG)
+    assert [change.fields for change in plan.changes if change.kind == "service"] == [
+        ("files",)
+    ]
+    (risk,) = plan.risks
+    assert risk.kind == "untracked-files"
+    assert "replaces ./config/app.conf in volume shop_config" in risk.message
+    await app.deploy(CONFIG, confirmed=(risk.message,))
+    second = Images.of(app.mounts("web")["/etc/app"])
+    assert replace(second, edits="") == first
+    assert second.edits in file_images(shop.service("web").spec)
+    assert (await app.roots(CONFIG))["./config"].has_pending_edits
+    app.write_to("shop_config", sent=SentFiles(), applied=(content_digest(second.edits),))
+    assert not (await app.roots(CONFIG))["./config"].has_pending_edits
+    app.folder = {"./config": Local()}  # also what an older client sends
+    assert not (await app.deploy(CONFIG)).changed
+    await shop.rollback()
+    assert Images.of(app.mounts("web")["/etc/app"]) == first
+
+
+@simulated
+async def test_conflict_is_a_warning_even_without_changes(shop: AppCluster) -> None:
+    app = await written(shop)
+    app.folder = {"./config": Local(report=EditReport(conflicts=ONE))}
+    assert not (await app.deploy(CONFIG)).changed
+    assert "warning: ./config/app.conf: not sent" in shop.notices
+    assert "docker cp ./config/app.conf CONTAINER:/etc/app/app.conf" in shop.notices
+
+
+@simulated
+async def test_write_after_the_scan_is_a_warning(shop: AppCluster) -> None:
+    app = BindProject(shop)
+    app.folder = {"./config": Local(untracked="1")}
+    await app.deploy(CONFIG)
+    app.folder = {"./config": Local(untracked="2")}
+    request = await app.request(CONFIG, upload=True)
+    app.write_to("shop_config")
+    assert not (await app.send(request)).changed
+    assert "warning: ./config: its untracked files were not sent" in shop.notices
+
+
+@simulated
+async def test_older_manager_is_named_as_the_reason(shop: AppCluster) -> None:
+    app = await written(shop, old_node="m1")
+    root = (await app.roots(CONFIG))["./config"]
+    assert (root.sent, root.why_unlisted) == ((), "that needs Shoal 0.4: upgrade m1")
