@@ -68,7 +68,8 @@ class VolumeArchiveHandlers:
         except FailedPrecondition:  # it is never seeded
             return call.json(SeedState(exists=True, is_written=True))
         seeder = self._engine.seeder
-        read = seeder.recorded_state if call.flag("recorded") else seeder.state
+        check = partial(seeder.state, with_files=call.flag("files"))
+        read = seeder.recorded_state if call.flag("recorded") else check
         async with self._querying(volume.name):
             return call.json(await read(volume))
 

@@ -6,8 +6,7 @@ import msgspec
 from msgspec.structs import replace
 
 from shoal.model.apps.project_binds import (
-    TRACKED_LABEL,
-    UNTRACKED_LABEL,
+    SEED_LABELS,
     bind_path,
     is_uploaded,
 )
@@ -63,7 +62,7 @@ def _without_files(mounts: Iterable[Mount]) -> dict[str, Mount]:
         if mount.type == "image" and is_uploaded(mount.source):
             found[mount.target] = replace(mount, source="")
         elif options is not None and bind_path(mount):
-            labels = {**options.labels, TRACKED_LABEL: "", UNTRACKED_LABEL: ""}
+            labels = {**options.labels, **dict.fromkeys(SEED_LABELS, "")}
             found[mount.target] = replace(mount, volume_options=replace(options, labels=labels))
     return found
 

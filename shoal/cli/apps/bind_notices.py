@@ -34,6 +34,17 @@ def scan_notices(scan: Scan) -> Iterator[str]:
     source = scan.source
     if scan.left_out.names or not scan.left_out.is_complete:
         yield _left_out(scan)
+    if removed := scan.edits.removed:
+        yield (
+            f"{source.label}: the app has written to its volume, so untracked files that the"
+            f" folder no longer has stay there: {_labels(scan, removed)}. To delete them, use"
+            " shoal exec"
+        )
+    if unsendable := scan.edits.unsendable:
+        yield (
+            f"{_labels(scan, unsendable)}: not sent, because this folder has no Git repository"
+            " and lacks other files that Git tracked. Deploy from a complete copy"
+        )
     if scan.special:
         names = _first([source.label_of(name) for name in scan.special])
         yield f"{source.label}: sockets, FIFOs and devices are not copied: {names}"
@@ -54,13 +65,20 @@ def _left_out(scan: Scan) -> str:
     if not left_out.is_complete:
         amount = f"at least {amount}" if left_out.files else "all untracked files"
     names = _first([scan.source.label_of(name) for name in left_out.names])
-    rule = "only files that Git tracks are sent"
-    if scan.git_files is None:
-        rule += ", and no Git repository or git program was found"
+    rule = "databases and new files that may be data are not sent"
+    if scan.root.why_unlisted:
+        rule = f"edits of untracked files cannot be sent ({scan.root.why_unlisted})"
+    elif not scan.root.sent:
+        rule = "only files that Git tracks are sent"
     return (
         f"{label}: the app has written to its volume, so {rule}. Left out: {amount}"
-        f"{': ' if names else ''}{names}"
+        f"{': ' if names else ''}{names}. To send a file that is not data, add it to Git or use"
+        " docker cp"
     )
+
+
+def _labels(scan: Scan, names: Iterable[str]) -> str:
+    return _first([scan.source.label_of(name) for name in sorted(names)])
 
 
 def _is_data_repository(scan: Scan, name: str) -> bool:

@@ -19,8 +19,7 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import KEY_LABEL
 from shoal.model.apps.project_binds import (
     PATH_LABEL,
-    TRACKED_LABEL,
-    UNTRACKED_LABEL,
+    SEED_LABELS,
     bind_path,
     is_uploaded,
 )
@@ -222,7 +221,7 @@ def _without_seed(mount: Mount) -> Mount:
     labels = {
         name: value
         for name, value in mount.volume_options.labels.items()
-        if name not in (PATH_LABEL, TRACKED_LABEL, UNTRACKED_LABEL)
+        if name not in (PATH_LABEL, *SEED_LABELS)
     }
     return replace(mount, volume_options=replace(mount.volume_options, labels=labels))
 
