@@ -29,6 +29,8 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
         service: one of the selected services that mount it.
         volume: None for a read-only path.
         is_known: an earlier deploy has given the path this volume.
+        was_writable: one of the services that mount it can write to it now.
+        leaves_volume: it becomes read-only now, while the node of its volume is down.
         current: the images that services use for it now; None if none mounts it.
         reusable: images by content digest.
         local: the client's scan of the path; None if it sent none.
@@ -40,6 +42,8 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
     state: VolumeState = msgspec.field(default_factory=VolumeState)
     is_known: bool = False
     is_writable: bool = False
+    was_writable: bool = False
+    leaves_volume: bool = False
     must_exist: bool = False
     current: Images | None = None
     reusable: Mapping[str, str] = msgspec.field(default_factory=dict)
@@ -109,6 +113,13 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
             )
         elif self.volume is None and self.tracked is None:
             yield f"{self.path}: the request has no content for this read-only bind"
+        elif self.volume is None and self.local is not None and self.local.is_written:
+            yield f"{self.path}: the node of its volume has just gone down: deploy again"
+        elif self.leaves_volume and self.is_missing:
+            yield (
+                f"{self.path} does not exist, so with :ro the app would get an empty directory"
+                " instead of its volume: deploy from the folder that has it"
+            )
         elif self.must_exist and self.is_missing and not self.state.exists:
             yield f"{self.path} does not exist: create it, or remove create_host_path: false"
         if any(not _is_valid(content) for content in self.contents):
@@ -123,6 +134,13 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
                 f" {', '.join(self.state.silent)}, which does not respond, so Shoal cannot"
                 " check it for data: try again when the node is up, or remove the node if"
                 " it is lost"
+            )
+        is_unsure = bool(self.state.silent) and not self.state.is_written
+        if is_unsure and self.was_writable and not self.is_writable:
+            yield (
+                f"{self.path}: {', '.join(self.state.silent)} does not respond, so Shoal cannot"
+                f" tell whether the app needs volume {volume.name} with :ro. Try again when the"
+                " node responds, or when shoal node ls shows it as down"
             )
         if self.is_known and self.keeps_data and self.wanted_volume != volume:
             old, new = ("file", "directory") if volume.is_file else ("directory", "file")

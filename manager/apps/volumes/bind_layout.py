@@ -1,6 +1,7 @@
 """Decides which project paths become volumes, and names the volumes. Pure.
 
 Invariant: a path whose volume may hold app data keeps that volume, however the project changes.
+The one exception is in `pinning_binds`.
 """
 
 import re
@@ -74,7 +75,7 @@ def layout_of(
         path: volume
         for path, volume in known.items()
         if volume.name not in handed_over
-        if any(_overlap(other, path) for other in (paths if path in written else writable))
+        if any(overlap(other, path) for other in (paths if path in written else writable))
     }
     if refusals := list(_declared_twice(app, volumes)):
         raise InvalidArgument.listing(refusals)
@@ -100,7 +101,7 @@ def _parents(path: str) -> Iterator[str]:
         yield path
 
 
-def _overlap(first: str, second: str) -> bool:
+def overlap(first: str, second: str) -> bool:
     return path_below(first, second) is not None or path_below(second, first) is not None
 
 

@@ -6,7 +6,8 @@ docs/design/project-binds.md.
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
+from functools import partial
 
 from msgspec.structs import astuple, replace
 
@@ -14,7 +15,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind, chosen_services
 from manager.apps.compose.conversion import convert
 from manager.apps.records.versions import current_specs
-from manager.apps.volumes import bind_notices, file_edits
+from manager.apps.volumes import bind_notices, file_edits, pinning_binds
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages
 from manager.apps.volumes.bind_layout import Layout, layout_of
@@ -57,6 +58,7 @@ class ProjectBinds:
         self._known = known_volumes(view, app)
         self._reusable = ReusableImages(operations, app, ask)
         self._states: dict[str, VolumeState] = {}
+        self._left: dict[str, str] = {}  # by path: volumes that `:ro` leaves behind
 
     async def roots(self) -> list[BindRoot]:
         """Return the project paths that the client must scan for files to upload."""
@@ -115,7 +117,8 @@ class ProjectBinds:
             released=frozenset(
                 volume.name
                 for path, volume in self._known.items()
-                if path not in layout.volumes and not self._states[volume.name].may_be_written
+                if path not in layout.volumes
+                if path in self._left or not self._states[volume.name].may_be_written
             ),
             details=tuple(details),
             risks=tuple(self._risks(app, roots)),
@@ -129,6 +132,11 @@ class ProjectBinds:
     ) -> Iterator[str]:
         for root in roots.values():
             yield from file_edits.unsent_warnings(root, chosen.values(), mounts)
+        yield from pinning_binds.pin_warnings(
+            self._view, map(mounts.added_to, chosen.values()), roots
+        )
+        for path, volume in self._left.items():
+            yield from pinning_binds.left_warnings(path, volume, self._states[volume])
 
     def _chosen(self, app: AppSpec) -> dict[str, AppService]:
         keys = chosen_services(app, self._request)
@@ -165,9 +173,7 @@ class ProjectBinds:
             if (state := self._states[volume.name]).is_written
             or (state.silent and path in mounted)
         )
-        app = await asyncio.to_thread(
-            convert, self._app, document, request.files, request.images, written
-        )
+        app, written = await self._converted(document, written, in_use.keys())
         has_binds = any(service.binds for service in app.services.values())
         taken = taken_names(view, self._app) if has_binds else ()
         layout = layout_of(app, self._known, written, taken)
@@ -185,6 +191,20 @@ class ProjectBinds:
         }
         return app, layout, roots
 
+    async def _converted(
+        self, document: Document, written: frozenset[str], in_use: Set[str]
+    ) -> tuple[AppSpec, frozenset[str]]:
+        """Return the app, and those of the `written` paths that keep their volumes."""
+        request = self._request
+        converting = partial(convert, self._app, document, request.files, request.images)
+        app = await asyncio.to_thread(converting, written)
+        kept = {path: self._known[path] for path in sorted(written - in_use)}
+        left = pinning_binds.left_paths(self._view, app, self._current, kept)
+        self._left = {path: volume.name for path, volume in kept.items() if path in left}
+        if left:
+            app = await asyncio.to_thread(converting, written - left)
+        return app, written - left
+
     async def _root(self, layout: Layout, path: str, uses: Sequence[_Use]) -> Root:
         """Collect the state of a bound project path; `uses` lists selected services first."""
         volume = layout.volumes.get(path)
@@ -194,6 +214,7 @@ class ProjectBinds:
         current = self._current_images(uses, name, sharing)
         preferred = astuple(current) if current is not None else ()
         specs = [*(spec for spec, _ in uses), *sharing]
+        running = [self._current.get(spec.name) for spec, _ in uses]
         return Root(
             path=path,
             service=uses[0][0],
@@ -201,6 +222,8 @@ class ProjectBinds:
             state=state,
             is_known=volume is not None and volume == self._known.get(path),
             is_writable=any(not bind.read_only for _, bind in uses),
+            leaves_volume=path in self._left and path in bind_volumes(self._current.values()),
+            was_writable=any(s and pinning_binds.can_write(s, path) for s in running),
             must_exist=any(bind.must_exist and bind.path == path for _, bind in uses),
             current=current,
             reusable=await self._reusable.for_path(preferred, name, state, specs),
@@ -224,6 +247,9 @@ class ProjectBinds:
         for root in roots.values():
             yield from bind_notices.root_risks(root)
             yield from file_edits.edit_risks(root)
+        for path, name in self._left.items():
+            specs = self._current.values()
+            yield from pinning_binds.leaving_risks(specs, path, name, self._states[name])
         former = {
             volume.name: path
             for path, volume in self._known.items()
