@@ -1,18 +1,19 @@
 """Suggests commands that unblock a task waiting for its volumes' node. Pure."""
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from shlex import join, quote
 from typing import NamedTuple
 
 from manager.orchestration.scheduler.volume_claims import can_abandon
 from manager.view import View
+from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
-from shoal.model.volumes.local_volumes import is_named_by_node
+from shoal.model.volumes.local_volumes import is_named_by_node, volume_mounts
 
 _SEPARATOR = re.compile(r"[\s,]")
 
@@ -24,17 +25,25 @@ class VolumeAdvice(NamedTuple):
         move: moves the data to another node; empty if its node is down or removed.
         restore: restores the data from a backup; empty if it can be moved.
         abandon: starts the task without the data on the hosts `abandoned`.
+        binds: the project's paths that need no volume with `:ro`; empty if that does not help.
     """
 
     move: str
     restore: str
     abandon: str
     abandoned: str
+    binds: str = ""
 
     def sentence(self) -> str:
         ways = [f"to move the data: {self.move}"] if self.move else []
+        if self.binds:
+            ways.append(
+                f"if the app only reads {self.binds}, add :ro in the Compose file and run shoal"
+                " deploy, which keeps the volume"
+            )
         if self.restore:
-            ways.append(f"bring the node back, or restore a backup: {self.restore}")
+            otherwise = "if it writes there, " if self.binds else ""
+            ways.append(f"{otherwise}bring the node back, or restore a backup: {self.restore}")
         ways.append(
             f"last resort, to start with an empty volume and without the data on"
             f" {self.abandoned}: {self.abandon}"
@@ -73,7 +82,19 @@ def volume_advice(
         restore="" if is_readable else _restore(volumes),
         abandon=join(("docker", "service", "update", *flags, spec.name)),
         abandoned=", ".join(names),
+        binds="" if is_readable else _sent_binds(spec, required),
     )
+
+
+def _sent_binds(spec: ServiceSpec, volumes: Collection[str]) -> str:
+    """Name the volumes' paths, if all are writable binds whose files came from the project."""
+    paths = {
+        mount.source: bind_path(mount)
+        for mount in volume_mounts(spec)
+        if mount.source in volumes and not mount.read_only
+        if (images := list(seed_images(mount))) and not any(map(is_data_image, images))
+    }
+    return ", ".join(paths.values()) if len(paths) == len(volumes) else ""
 
 
 def _answers(node: Node | None) -> bool:
