@@ -118,6 +118,91 @@ def test_project_files_are_uploaded_and_app_writes_survive_deploys(folder: Folde
     assert folder.run(show).split() == ["/init/run:1", "/site/a:1", *kept]
 
 
+@pytest.mark.release
+def test_edits_reach_a_written_volume_without_git(folder: Folder) -> None:
+    folder.write(web=service("./config:/config", "./single:/single"))
+    names = ("config/a.conf", "config/b.conf", "config/pg/PG_VERSION", "single")
+    write_files(folder.path, dict.fromkeys(names, "1"))
+    folder.shoal("deploy")
+    folder.run("printf app | tee /config/log /config/b.conf /config/pg/rows /single")
+    assert "No changes:" in folder.shoal("deploy")
+
+    write_files(folder.path, dict.fromkeys(names, "2"))
+    output = folder.shoal("deploy")
+    assert "replaces ./config/a.conf in volume" in output
+    assert "docker cp ./config/b.conf CONTAINER:/config/b.conf" in output
+    assert "docker exec -i CONTAINER tee /single <./single" in output
+    show = "grep -h . /config/*.conf /config/pg/PG_VERSION /single"
+    assert folder.run(show).split() == ["2", "app", "1", "app"]
+    again = folder.shoal("deploy")
+    assert "No changes:" in again
+    assert "./config/b.conf: not sent" in again
+    container, docker = folder.container(), partial(folder.cluster.docker, "m1")
+    docker("cp", str(folder.path / "config/b.conf"), f"{container}:/config/b.conf")
+    docker("exec", "-i", container, "tee", "/single", stdin="2")
+    assert "warning" not in folder.shoal("deploy")
+    folder.shoal("rollback", APP)
+    assert folder.run(show).split() == ["1", "2", "1", "2"]
+
+
+@pytest.mark.release
+def test_settings_beside_large_data_are_updated_after_a_restore(
+    folder: Folder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    folder.write(web=service("./data:/data"))
+    write_files(folder.path, {"data/a.conf": "1", "data/film": bytes(33 << 20)})
+    folder.shoal("deploy")
+    assert "No changes:" in folder.shoal("deploy")
+    folder.run("echo app >/data/log")
+    monkeypatch.setenv("SHOAL_BACKUP_PASSPHRASE", "a long enough passphrase")
+    folder.shoal("app", "stop", APP)
+    folder.shoal("volume", "backup", f"{APP}_data", "backup.tar")
+    folder.shoal("volume", "restore", "--force", f"{APP}_data", "backup.tar")
+    folder.shoal("app", "start", APP)
+    assert "No changes:" in folder.shoal("deploy")
+    write_files(folder.path, {"data/a.conf": "2"})
+    folder.shoal("deploy")
+    assert folder.run("cat /data/a.conf /data/log").strip() == "2app"
+
+
+@pytest.mark.release
+@pytest.mark.usefixtures("images")
+def test_adding_read_only_frees_replicas_from_a_lost_node(tmp_path: Path) -> None:
+    def write(mode: str) -> None:
+        binds = (f"./site.conf:/site.conf{mode}", f"./conf.d:/conf.d{mode}")
+        deploy = {"replicas": 2, "update_config": {"monitor": "1ms"}}
+        folder.write(web=service(*binds, deploy=deploy))
+
+    own = Cluster(f"pb{os.getpid() % 100000}")
+    folder = Folder(own, tmp_path)
+    try:
+        own.up(1, 1)
+        own.load("busybox-latest")
+        write("")
+        write_files(tmp_path, {"site.conf": "1", "conf.d/a": "1"})
+        assert "all 2 replicas run on one node" in folder.shoal("deploy")
+        writer = next(iter(own.containers_on(NODE, f"{APP}_web")))
+        own.docker(NODE, "exec", writer, "sh", "-c", "echo app >/site.conf; sync /site.conf")
+        own.sandbox("kill", NODE)
+        eventually(lambda: own.node_state("m1", NODE), lambda state: state == "Down", 120)
+        assert "add :ro in the Compose file" in folder.shoal("deploy", status=1)
+        write(":ro")
+        assert f"Volume {APP}_site.conf stays on {NODE}" in folder.shoal("deploy")
+        assert own.tasks("m1", f"{APP}_web") == [("m1", "Running")] * 2
+
+        own.sandbox("start", NODE)
+        eventually(lambda: own.node_state("m1", NODE), lambda state: state == "Ready", 120)
+        output = folder.shoal("deploy")
+        assert "No changes:" in output
+        assert f"volume {APP}_site.conf on {NODE} has what the app wrote" in output
+        write("")
+        folder.shoal("deploy")
+        reader = next(iter(own.containers_on(NODE, f"{APP}_web")))
+        assert own.docker(NODE, "exec", reader, "cat", "/site.conf").strip() == "app"
+    finally:
+        own.sandbox("down")
+
+
 def test_data_of_a_stopped_container_is_copied_into_the_app(
     cluster: Cluster, folder: Folder
 ) -> None:

@@ -139,7 +139,7 @@ class SeededVolume:
                 is_written=unpacked.lacks_untracked,
             )
         record = Record(summary=summary, files=files)
-        found = scan(self._root, record, {}, self._progress)
+        found = scan(self._root, record, files, self._progress)
         record = reconcile(record, found)
         # A written volume may never have received an untracked file, so its absence is not a
         # deletion.
@@ -205,7 +205,7 @@ class SeededVolume:
         with self._staging() as staging:
             runner = StepRunner(self._root, staging, plan.steps, self._progress)
             runner.stage(unpacked.directories)
-            if unpacked.seed.edits:
+            if unpacked.seed.edits and summary.is_written:
                 originals = self.record_file.originals
                 keep_originals(self._root, originals, staging, plan.steps, self._progress)
             intent = Record(

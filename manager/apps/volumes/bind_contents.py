@@ -15,6 +15,7 @@ from shoal.model.apps.project_binds import (
     PathKind,
     content_digest,
     image_name,
+    is_data_image,
     is_uploaded,
 )
 from shoal.model.spec.service import ServiceSpec
@@ -76,16 +77,22 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def edits(self) -> Content | None:
-        is_used = self.volume is not None and self.is_known and self.keeps_data
-        return self.local.edits if self.local is not None and is_used else None
+        if self.local is None or self.volume is None:
+            return None
+        is_used = self.local.is_written and self.is_known if self.keeps_data else True
+        return self.local.edits if is_used else None
 
     @property
     def contents(self) -> list[Content]:
-        return [c for c in (self.tracked, self.untracked, self.edits) if c is not None]
+        return [content for content in (self.tracked, self.untracked) if content is not None]
+
+    @property
+    def uploads(self) -> list[Content]:
+        return [*self.contents, self.edits] if self.edits is not None else self.contents
 
     @property
     def lacks_upload(self) -> bool:
-        return any(not c.image and c.digest not in self.reusable for c in self.contents)
+        return any(not c.image and c.digest not in self.reusable for c in self.uploads)
 
     @property
     def images(self) -> Images:
@@ -96,7 +103,10 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
             return Images(tracked or current.tracked, current.untracked, edits or current.edits)
         if self.tracked is None and volume is not None and volume.is_file:
             return current
-        return Images(self._image(self.tracked), self._image(self.untracked, untracked=True))
+        untracked = self._image(self.untracked, untracked=True)
+        is_same_data = is_data_image(untracked) and untracked == current.untracked
+        edits = current.edits if is_same_data else self._image(self.edits)
+        return Images(self._image(self.tracked), untracked, edits)
 
     def _image(self, content: Content | None, *, untracked: bool = False) -> str:
         if content is None:
@@ -122,7 +132,7 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
             )
         elif self.must_exist and self.is_missing and not self.state.exists:
             yield f"{self.path} does not exist: create it, or remove create_host_path: false"
-        if any(not _is_valid(content) for content in self.contents):
+        if any(not _is_valid(content) for content in self.uploads):
             yield f"{self.path}: the request has an invalid digest or image for its files"
         if self.volume is not None:
             yield from self._volume_refusals(self.volume)

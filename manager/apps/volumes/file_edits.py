@@ -23,11 +23,18 @@ from shoal.model.formats.wording import first_names
 _NAMED = 5
 
 
+def takes_edits(view: View) -> bool:
+    """Whether all managers know the image of edits. An older leader would delete it."""
+    managers = (node for node in view.nodes() if node.manager is not None)
+    return all(has_capability(view, node, Capability.FILE_EDITS) for node in managers)
+
+
 def with_sent(view: View, bind: BindRoot, root: Root, state: VolumeState) -> BindRoot:
     """Add what the client needs to find its edits; `state` was queried with the files."""
+    if not root.state.is_written:
+        return replace(bind, why_unlisted=f"no response from {', '.join(state.silent)}")
     needed = Capability.FILE_EDITS
     answered = {*state.copies, *state.silent}
-    # As the leader, an older manager would delete the image of the edits as unused.
     old = sorted(
         name_of(node)
         for node in view.nodes()
@@ -80,7 +87,7 @@ def unsent_warnings(
         )
     if (conflicts := local.report.conflicts).first:
         path = _project_path(root, conflicts.first[0])
-        command = f"docker cp {quote(path)} {_destination(path, root, services, mounts)}"
+        command = _replacing_command(path, root, services, mounts)
         yield (
             f"{_names(root, conflicts)}: not sent, to keep what the app wrote in volume"
             f" {root.volume.name}. To replace the app's version, which is then lost, run"
@@ -88,7 +95,7 @@ def unsent_warnings(
         )
 
 
-def _destination(
+def _replacing_command(
     path: str, root: Root, services: Iterable[AppService], mounts: BindMounts
 ) -> str:
     for service in services:
@@ -96,9 +103,24 @@ def _destination(
             rest = path_below(path, bind.path)
             is_usable = not bind.read_only and mounts.layout.root_of(bind.path) == root.path
             if rest is not None and is_usable:
-                target = posixpath.normpath(posixpath.join(bind.target, rest))
-                return f"CONTAINER:{quote(target)}"
-    return "CONTAINER:PATH"
+                target = quote(posixpath.normpath(posixpath.join(bind.target, rest)))
+                if rest:
+                    return f"docker cp {quote(path)} CONTAINER:{target}"
+                # `docker cp` cannot replace a mount point.
+                return f"docker exec -i CONTAINER tee {target} <{quote(path)} >/dev/null"
+    return f"docker cp {quote(path)} CONTAINER:PATH"
+
+
+def left_out_again(root: Root) -> Iterator[str]:
+    """Repeat what the last seeding left out, unless the client reports it as a conflict."""
+    if root.volume is not None and root.images == root.current:
+        for node, copy in sorted(root.state.copies.items()):
+            names = [name for name in copy.left_out if name not in copy.changed]
+            if names:
+                yield (
+                    f"{root.path}: an earlier deploy did not copy {first_names(names, _NAMED)}"
+                    f" to volume {root.volume.name} on {node}, to keep what the app wrote"
+                )
 
 
 def _project_path(root: Root, name: str) -> str:

@@ -71,6 +71,7 @@ class ProjectBinds:
                 excluded=_outermost(layout.volumes_below(path)),
                 is_new=root.volume is not None and not root.state.exists,
                 is_written=root.state.may_be_written,
+                takes_edits=file_edits.takes_edits(self._view),
                 known=tuple(sorted(root.reusable)),
             )
             for path, root in roots.items()
@@ -84,8 +85,10 @@ class ProjectBinds:
 
     async def _sent_states(self, roots: Mapping[str, Root]) -> dict[str, VolumeState]:
         """Ask what earlier deploys have sent to the written volumes that the caller may see."""
-        names = []
+        names, silent = [], {}
         for root in roots.values():
+            if root.volume is not None and root.state.silent and not root.state.is_written:
+                silent[root.volume.name] = root.state
             if root.volume is not None and root.is_known and root.state.is_written:
                 name = root.volume.name
                 specs = (service.spec for service in self._view.services())
@@ -93,7 +96,7 @@ class ProjectBinds:
                 users.append(root.service)
                 if not (caller_is_limited() and await self._reusable.is_privileged(users)):
                     names.append(name)
-        return await volume_states(self._view, names, self._ask, with_files=True)
+        return silent | await volume_states(self._view, names, self._ask, with_files=True)
 
     async def resolved(self) -> tuple[AppSpec, BindOutcome]:
         """Return the app with bind mounts added to the selected services' specs."""
@@ -108,8 +111,9 @@ class ProjectBinds:
         notices, details = bind_notices.path_notices(self._view, app, chosen, mounts, roots)
         for root in roots.values():
             notices += bind_notices.silence_notices(root)
+            notices += file_edits.left_out_again(root)
             details += bind_notices.changed_notices(root)
-        uploads = (content.image for root in roots.values() for content in root.contents)
+        uploads = (content.image for root in roots.values() for content in root.uploads)
         outcome = BindOutcome(
             volumes=volumes,
             admin_images=() if caller_is_limited() else tuple(filter(None, uploads)),

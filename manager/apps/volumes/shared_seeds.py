@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService
 from manager.apps.specs.service_specs import with_network_names
-from manager.apps.volumes.bind_mounts import Images, seeds_of, with_seeds
+from manager.apps.volumes.bind_mounts import seeds_of, with_seeds
 from manager.view import View
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.defaults import is_job, job_schedule
@@ -44,8 +44,9 @@ def without_deleted_seeds(
     """Keep the current data images in a rollback; nodes deleted the old ones."""
     today = seeds_of(current.values())
     seeds = {
-        volume: replace(images, untracked=today.get(volume, Images()).untracked)
+        volume: replace(today[volume], tracked=images.tracked)
         for volume, images in seeds_of(version.values()).items()
         if is_data_image(images.untracked) and volume in today
+        if images.untracked != today[volume].untracked
     }
     return {name: with_seeds(spec, seeds) for name, spec in version.items()}

@@ -152,6 +152,8 @@ class BindFiles:
         except FailedPrecondition:
             await asyncio.to_thread(_refuse_data_in_use, scan, FolderUsers())  # a likely cause
             raise
+        if any(part.is_untracked and not part.needs_upload for part in parts):
+            parts = [part for part in parts if part.role is not _Role.EDITS]  # they go together
         self._parts += parts
         is_known = not any(part.needs_upload for part in parts)
         if not is_known and not scan.root.is_new:
@@ -243,7 +245,8 @@ class BindFiles:
         )
 
     def _show_total(self, scan: Scan, state: str) -> None:
-        contents = [part.content for part in self._parts if part.scan is scan]
+        parts = (part for part in self._parts if part.scan is scan)
+        contents = [p.content for p in parts if p.role is not _Role.EDITS or not scan.untracked]
         files = counted(sum(content.files for content in contents), "file")
         size = format_size(sum(content.size for content in contents))
         self._show(scan, state, f"{files}, {size}", done=True)

@@ -8,8 +8,9 @@ import os
 import posixpath
 import stat
 import threading
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from heapq import nsmallest
 
 from msgspec import Struct
 
@@ -112,7 +113,8 @@ class _Folder:
         if entry.link:
             return hashlib.sha256(os.fsencode(entry.link)).hexdigest()
         is_cheap = entry.size <= SMALL_FILE_BYTES and self._read < _MAX_SMALL_BYTES
-        if not stat.S_ISREG(entry.mode):
+        path = self._source.path_of(entry.name)
+        if not stat.S_ISREG(entry.mode) or not os.access(path, os.R_OK):
             return None
         if not is_cheap:
             if entry.size != sent.size:
@@ -122,7 +124,7 @@ class _Folder:
             if sent.is_changed or self._read + entry.size > _MAX_READ_BYTES:
                 return None
         self._read += entry.size
-        with suppress(OSError), open(self._source.path_of(entry.name), "rb") as file:
+        with suppress(OSError), open(path, "rb") as file:
             return hashlib.file_digest(file, "sha256").hexdigest()
         return None
 
@@ -251,6 +253,24 @@ class Comparison:
         parents = {"", *(above for name in files for above in _parents(name))}
         directories = filter(None, map(self._folder.directory, parents))
         return sorted((*directories, *files.values()), key=lambda entry: entry.name.split("/"))
+
+
+def settings_among(source: Source, untracked: Sequence[Entry]) -> list[Entry]:
+    """Return the small text files outside of databases, with their directories.
+
+    Large data is not kept as an image. After a move or a restore of its volume, the image of
+    these files is the only record of what they were sent as.
+    """
+    folder = _Folder(source, ())
+    databases = Databases({entry.name for entry in untracked}, is_cautious=True)
+    small = (e for e in untracked if stat.S_ISREG(e.mode) and e.size <= SMALL_FILE_BYTES)
+    outside = (entry for entry in small if databases.containing(entry.name) is None)
+    names, room = set(), _MAX_CARRIED_BYTES
+    for entry in nsmallest(_MAX_CARRIED_FILES, outside, lambda e: (e.name.count("/"), e.name)):
+        if entry.size <= room and folder.is_text(entry):
+            names |= {entry.name, *_parents(entry.name)}
+            room -= entry.size
+    return [entry for entry in untracked if entry.name in names]
 
 
 def _is_of_app(name: str, copy: SentFiles) -> bool:

@@ -10,11 +10,16 @@ from pathlib import Path
 from msgspec import Struct, field
 from msgspec.structs import replace
 
-from shoal.cli.binds.edits import Comparison, Edits
+from shoal.cli.binds.edits import Comparison, Edits, settings_among
 from shoal.cli.binds.entries import Entry, Source, entry_of
 from shoal.cli.binds.git import has_history, tracked_files
 from shoal.cli.compose.relative_binds import leaves_project, real_source
-from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, BindRoot, PathKind
+from shoal.model.apps.project_binds import (
+    MAX_CONTENT_BYTES,
+    MAX_KEPT_UNTRACKED_BYTES,
+    BindRoot,
+    PathKind,
+)
 from shoal.model.errors import InvalidArgument
 
 MAX_ENTRIES = 2_000_000
@@ -91,6 +96,8 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
         if scan.edits.tracked:
             scan.git_files, scan.is_data_only = frozenset(scan.edits.tracked), False
     _Walk(scan, stop).run()
+    if root.takes_edits and sum(e.size for e in scan.untracked) > MAX_KEPT_UNTRACKED_BYTES:
+        scan.edits.entries = settings_among(source, scan.untracked)
     return scan
 
 

@@ -75,6 +75,7 @@ class LocalBind(SwarmJSON, frozen=True, kw_only=True):
         untracked: the other files of a volume. None if there are none, or if `is_written`.
         is_written: the app has written to the volume, so untracked files were skipped.
         edits: if `is_written`, the untracked files to update. None keeps the last ones.
+            Otherwise a copy of the small text files in `untracked`, if that is a data image.
     """
 
     kind: str
@@ -97,6 +98,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
         is_written: the app has written to the volume, so untracked files go only as edits.
         known: digests of contents that need no upload.
         sent: if `is_written`, what each copy of the volume has got from earlier deploys.
+        takes_edits: all managers know the image of `LocalBind.edits`.
         why_unlisted: why `sent` lacks a copy.
         has_pending_edits: the services have edits that the volume has not got yet, so `sent`
             does not show whether they are still wanted.
@@ -109,6 +111,7 @@ class BindRoot(FullJSON, frozen=True, kw_only=True):
     is_written: bool = False
     known: tuple[str, ...] = ()
     sent: tuple[SentFiles, ...] = ()
+    takes_edits: bool = False
     why_unlisted: str = ""
     has_pending_edits: bool = False
 

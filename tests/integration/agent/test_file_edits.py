@@ -39,7 +39,7 @@ class App:
 
     async def deploy(self, edits: Files | None = None) -> Scan:
         write_files(self.data, edits or {})
-        root, host = BindRoot(path="./data", volume="data"), self.host
+        root, host = BindRoot(path="./data", volume="data", takes_edits=True), self.host
         if "data" in host.volumes:
             state = await host.state(with_files=True)
             sent = (state.sent,) if state.sent else ()
@@ -195,6 +195,21 @@ async def test_edits_continue_after_a_move_or_restore(app: App, *, is_move: bool
     assert app.host.files() == {"a": "3", "b": "3", "c": "A"}
     await app.host.start(first)
     assert app.host.files() == {"a": "1", "b": "1", "c": "A"}
+
+
+async def test_settings_beside_large_data_are_updated_after_a_restore(
+    app: App, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("shoal.cli.binds.scan.MAX_KEPT_UNTRACKED_BYTES", 1)
+    app.kind = "data"
+    data = {"pg/PG_VERSION": "1", "film": "\0"}
+    await app.start({"etc/a.conf": "1", **data}, {"log": "A"})
+    assert [path.name for path in app.host.image(app.seed.edits).iterdir()] == ["etc"]
+    shutil.rmtree(app.host.image(app.seed.untracked))
+    await app.host.replace_by_copy(is_move=False)
+    await app.host.start(app.seed)
+    await app.deploy({"etc/a.conf": "2"})
+    assert app.host.files() == {"etc/a.conf": "2", "log": "A", **data}
 
 
 async def test_lost_volume_is_filled_with_the_edits(app: App) -> None:

@@ -139,12 +139,13 @@ class BindProject:
             self.images.add(image)
             return Content(digest=digest, files=2, size=local.size, image=image)
 
+        takes_edits = root.sent if root.is_written else root.takes_edits
         return LocalBind(
             kind=local.kind.value,
             tracked=content(local.tracked, untracked=False),
             untracked=None if root.is_written else content(local.untracked, untracked=True),
             is_written=root.is_written,
-            edits=content(local.edits, untracked=False) if root.sent else None,
+            edits=content(local.edits, untracked=False) if takes_edits else None,
             report=local.report if root.sent else EditReport(),
         )
 

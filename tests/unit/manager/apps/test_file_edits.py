@@ -1,9 +1,11 @@
 """Deploys of edited untracked files to a volume that the app has written to."""
 
+from unittest.mock import AsyncMock, patch
+
 from msgspec.structs import replace
 
 from manager.apps.volumes.bind_mounts import Images
-from shoal.model.apps.project_binds import content_digest, file_images
+from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES, content_digest, file_images
 from shoal.model.apps.sent_files import EditReport, FileNames, SentFiles
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.bind_project import BindProject, Local, binding
@@ -58,6 +60,14 @@ async def test_conflict_is_a_warning_even_without_changes(shop: AppCluster) -> N
 
 
 @simulated
+async def test_file_that_was_left_out_is_named_again(shop: AppCluster) -> None:
+    app = await written(shop)
+    app.write_to("shop_config", left_out=("pg/pg_hba.conf",), left_out_count=1)
+    assert not (await app.deploy(CONFIG)).changed
+    assert "an earlier deploy did not copy pg/pg_hba.conf" in shop.notices
+
+
+@simulated
 async def test_write_after_the_scan_is_a_warning(shop: AppCluster) -> None:
     app = BindProject(shop)
     app.folder = {"./config": Local(untracked="1")}
@@ -70,7 +80,40 @@ async def test_write_after_the_scan_is_a_warning(shop: AppCluster) -> None:
 
 
 @simulated
+async def test_copy_of_settings_changes_only_with_the_large_data(shop: AppCluster) -> None:
+    app, size = BindProject(shop), MAX_KEPT_UNTRACKED_BYTES + 1
+    app.folder = {"./config": Local(untracked="1", edits="settings 1", size=size)}
+    await app.deploy(CONFIG)
+    assert not Images.of(app.mounts("web")["/etc/app"]).edits
+    await app.report_capabilities()
+    assert not (await app.deploy(CONFIG)).changed
+    for text in "23":
+        app.folder = {"./config": Local(text, f"data {text}", size=size, edits=f"small {text}")}
+        await app.deploy(CONFIG)
+    last = Images.of(app.mounts("web")["/etc/app"])
+    await shop.rollback()
+    assert last.edits
+    assert Images.of(app.mounts("web")["/etc/app"]).edits == last.edits
+
+
+@simulated
+async def test_deployer_gets_no_digests_of_a_privileged_services_files(
+    shop: AppCluster,
+) -> None:
+    app = await written(shop)
+    with (
+        patch("manager.apps.volumes.project_binds.caller_is_limited", return_value=True),
+        patch.object(shop.manager.operations.writer, "privileges", AsyncMock()) as privileges,
+    ):
+        for found, sent in (([], (SentFiles(),)), (["a bind mount"], ())):
+            privileges.return_value = found
+            assert (await app.roots(CONFIG))["./config"].sent == sent
+
+
+@simulated
 async def test_older_manager_is_named_as_the_reason(shop: AppCluster) -> None:
     app = await written(shop, old_node="m1")
     root = (await app.roots(CONFIG))["./config"]
     assert (root.sent, root.why_unlisted) == ((), "that needs Shoal 0.4: upgrade m1")
+    app.states["shop_config"] = None
+    assert (await app.roots(CONFIG))["./config"].why_unlisted == "no response from w1"
