@@ -89,7 +89,7 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
 
 def _filling(root: Root) -> str:
     if root.keeps_data:
-        return "it keeps the app's data, and gets only files that Git tracks"
+        return "it keeps the app's data, and gets only files that the app has not changed"
     if any(content.files for content in root.contents):
         return f"it gets a copy of the project's {_amount(root.contents)}"
     if (

@@ -65,15 +65,15 @@ def _left_out(scan: Scan) -> str:
     if not left_out.is_complete:
         amount = f"at least {amount}" if left_out.files else "all untracked files"
     names = _first([scan.source.label_of(name) for name in left_out.names])
+    listed = f"Left out: {amount}{': ' if names else ''}{names}"
+    if why := scan.root.why_unlisted:
+        return f"{label}: untracked files cannot be compared with its volume ({why}). {listed}"
     rule = "databases and new files that may be data are not sent"
-    if scan.root.why_unlisted:
-        rule = f"edits of untracked files cannot be sent ({scan.root.why_unlisted})"
-    elif not scan.root.sent:
+    if not scan.root.sent:
         rule = "only files that Git tracks are sent"
     return (
-        f"{label}: the app has written to its volume, so {rule}. Left out: {amount}"
-        f"{': ' if names else ''}{names}. To send a file that is not data, add it to Git or use"
-        " docker cp"
+        f"{label}: the app has written to its volume, so {rule}. {listed}. To send a file that"
+        " is not data, add it to Git or use docker cp"
     )
 
 
