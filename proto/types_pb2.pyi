@@ -1571,12 +1571,14 @@ class NetworkService(_message.Message):
     FIXED_ADDRESSES_FIELD_NUMBER: _builtins.int
     HOLDING_FIELD_NUMBER: _builtins.int
     IS_JOB_FIELD_NUMBER: _builtins.int
+    IS_SINGLE_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
     app: _builtins.str
     holding: _builtins.bool
     is_job: _builtins.bool
+    is_single: _builtins.bool
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1598,10 +1600,11 @@ class NetworkService(_message.Message):
         fixed_addresses: _abc.Iterable[_builtins.str] | None = ...,
         holding: _builtins.bool = ...,
         is_job: _builtins.bool = ...,
+        is_single: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "is_job", b"is_job", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "is_job", b"is_job", "is_single", b"is_single", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -115,6 +115,9 @@ class AttachedEndpoints:
             )
             interface = cluster_interface(attachment, name, link)
             interface = replace(
+                interface, virtual_ips=self._cluster_networks.own_virtual_ips(interface)
+            )
+            interface = replace(
                 interface, beside=self._cluster_networks.other_subnets(interface)
             )
         interface = replace(

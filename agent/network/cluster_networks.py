@@ -6,7 +6,7 @@ comparison. No I/O.
 """
 
 from collections.abc import Collection, Mapping
-from ipaddress import ip_interface, ip_network
+from ipaddress import ip_address, ip_interface, ip_network
 
 import msgspec
 
@@ -165,10 +165,30 @@ class ActiveClusterNetworks:
     def other_subnets(self, interface: Interface) -> tuple[str, ...]:
         """Return the network's subnets in which this interface has no address."""
         network = self._assigned.networks.get(NetworkID(interface.network))
-        own = [ip_interface(address).network for address in interface.addresses]
+        own = [ip_interface(address).network for address in interface.inner_addresses]
         subnets = [ip_network(pool.subnet) for pool in network.subnets] if network else []
         families = {subnet.version for subnet in own}
         return tuple(str(s) for s in subnets if s not in own and s.version in families)
+
+    def own_virtual_ips(self, interface: Interface) -> tuple[str, ...]:
+        """Return the virtual IPs for a task's interface, if it is its service's single task."""
+        assigned, network = self._assigned, NetworkID(interface.network)
+        services = (
+            assigned.services.get(f"{network}/{task.service_id}")
+            for task in assigned.endpoints.values()
+            if task.network_id == network and interface.ipv4 in task.addresses
+        )
+        service = next(services, None)
+        if service is None or not service.is_single:
+            return ()
+        versions = {ip_interface(address).version for address in interface.addresses}
+        subnets = [ip_network(pool.subnet) for pool in assigned.networks[network].subnets]
+        return tuple(
+            f"{address}/{subnet.prefixlen}"
+            for address in map(ip_address, service.virtual_ips)
+            for subnet in subnets
+            if address.version in versions and address in subnet
+        )
 
     def needs_gateway_network(self, networks: Collection[str], service: ServiceID) -> bool:
         """Whether a task on these networks also needs the gateway network.

@@ -17,7 +17,7 @@ from agent.network.ipam import link_local_of
 from agent.network.link_plan import BridgePort
 from agent.network.netlink import link_requests, route_requests
 from agent.network.netlink import rtnetlink as rt
-from agent.network.netlink.channel import Channel
+from agent.network.netlink.channel import Channel, Request
 from agent.network.netns import in_namespace, new_namespace
 from shoal.model.errors import InvalidArgument
 
@@ -117,6 +117,7 @@ def add_interfaces(
     for each in interfaces:
         if not each.link:
             _announce_addresses(netns, each)
+        _answer_arp_for_local_routes(netns, each)
         if each.sysctls:
             _set_sysctls(netns, each)
     for interface in interfaces:
@@ -139,13 +140,16 @@ def _finish_activation(channel: Channel, links: Sequence[str]) -> None:
 def _configure(container_channel: Channel, interface: Interface) -> None:
     """Bring an interface up, with its addresses and routes."""
     index = rt.parse_link(container_channel.get(*rt.link_named(interface.name))).index
-    addresses = [*interface.addresses, *interface.link_local]
+    addresses = [*interface.inner_addresses, *interface.link_local]
     if interface.ipv6 and interface.network != GWBRIDGE:
         # The kernel's own link-local address would be unusable for a second (duplicate address
         # detection).
         addresses.append(link_local_of(interface.mac))
     up = link_requests.set_link(interface.name, index)
-    add = [route_requests.new_address(index, address) for address in addresses]
+    add = [
+        *_replaced_addresses(index, interface),
+        *(route_requests.new_address(index, address) for address in addresses),
+    ]
     requests = [
         # On a parent link addresses come first, so that the kernel announces them.
         *([up, *add] if interface.link else [*add, up]),
@@ -164,6 +168,26 @@ def _configure(container_channel: Channel, interface: Interface) -> None:
         else:
             return
     container_channel.apply(requests)
+
+
+def _replaced_addresses(index: int, interface: Interface) -> Iterator[Request]:
+    """Keep the addresses that virtual IPs replace reachable, where programs overlook them.
+
+    The kernel answers NDP only for addresses of the interface, so an IPv6 one stays there.
+    """
+    if interface.ipv4 in interface.replaced:
+        yield route_requests.new_local_route(_LOOPBACK, interface.ipv4)
+    if interface.ipv6 in interface.replaced:
+        yield route_requests.new_address(index, f"{interface.ipv6}/128", deprecated=True)
+
+
+def _answer_arp_for_local_routes(netns: int, interface: Interface) -> None:
+    """Reset `arp_ignore`, which a new namespace inherits from the host."""
+    if interface.ipv4 not in interface.replaced:
+        return
+    with in_namespace(netns):
+        for name in ("all", interface.name):
+            (_SYS / "net/ipv4/conf" / name / "arp_ignore").write_text("0")
 
 
 def _add_child_device(

@@ -101,6 +101,8 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
         priority: the interface with the highest gets the default route.
         sysctls: kernel settings of the interface.
         beside: other subnets of the network, whose containers are on the same link.
+        virtual_ips: with prefix length. Inside the container, each takes the place of the
+            address of its IP version.
     """
 
     network: str
@@ -113,6 +115,25 @@ class Interface(msgspec.Struct, frozen=True, kw_only=True):
     priority: int = 0
     sysctls: tuple[str, ...] = ()
     beside: tuple[str, ...] = ()
+    virtual_ips: tuple[str, ...] = ()
+
+    @property
+    def replaced(self) -> Mapping[str, str]:
+        """Return the virtual IP for each address that has one, without prefix lengths."""
+        return {
+            self.ipv6 if ":" in address else self.ipv4: address.partition("/")[0]
+            for address in self.virtual_ips
+        }
+
+    @property
+    def inner_addresses(self) -> tuple[str, ...]:
+        """Return the addresses that the container's programs use, with prefix length."""
+        virtual = {":" in address: address for address in self.virtual_ips}
+        return tuple(virtual.get(":" in address, address) for address in self.addresses)
+
+    def inner_address(self, address: str) -> str:
+        """Return what the container's programs use for `ipv4` or `ipv6`."""
+        return self.replaced.get(address, address)
 
     @property
     def ipv4(self) -> str:
@@ -187,7 +208,9 @@ class Endpoint(msgspec.Struct, frozen=True, kw_only=True):
     def own_addresses(self) -> tuple[str, ...]:
         """Return the IPs for the container's hostname, preferring non-gateway networks."""
         others = [interface for interface in self.interfaces if interface.network != GWBRIDGE]
-        found = (a for i in others or self.interfaces for a in (i.ipv4, i.ipv6))
+        found = (
+            i.inner_address(a) for i in others or self.interfaces for a in (i.ipv4, i.ipv6)
+        )
         return tuple(address for address in found if address)
 
     def on(self, network: str) -> Interface | None:

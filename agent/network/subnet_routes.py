@@ -29,7 +29,9 @@ def missing_routes(endpoint: Endpoint, subnets: Mapping[str, Sequence[str]]) -> 
         for interface in endpoint.interfaces
         for subnet in subnets.get(interface.network, ())
         if subnet not in interface.beside
-        and all(ip_interface(own).network != ip_network(subnet) for own in interface.addresses)
+        and all(
+            ip_interface(own).network != ip_network(subnet) for own in interface.inner_addresses
+        )
     ]
 
 

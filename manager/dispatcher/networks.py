@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from manager.dispatcher.address_holders import distinct_endpoints
+from manager.dispatcher.task_identity import has_single_task
 from manager.serving import (
     gets_requests,
     holds_requests,
@@ -47,6 +48,7 @@ from shoal.model.spec.network import is_encrypted, mtu_of
 from shoal.model.states import TaskState
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
+from shoal.model.volumes.locations import AnonymousVolumes
 
 
 class NetworkAssignment(msgspec.Struct, frozen=True, kw_only=True):
@@ -235,6 +237,8 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
             return {
                 network for service in services for network in _networks_of_service(service)
             }
+        case AnonymousVolumes() if before is None or after is None:
+            return _networks_of_service(view.service(ServiceID(event.object.id.split("/")[1])))
         case _:
             return ()
 
@@ -408,7 +412,13 @@ def _services(
             listed_for_tasks[identity] = service
     for service in (*named.values(), *listed_for_tasks.values()):
         app = app_of(service.spec.labels)
-        yield network_service(service, network.id, app if is_deployed_app(view, app) else "")
+        if not is_deployed_app(view, app):
+            yield network_service(service, network.id)
+            continue
+        yield msgspec.structs.replace(
+            network_service(service, network.id, app),
+            is_single=network.spec.driver == "overlay" and has_single_task(view, service),
+        )
 
 
 def network_service(service: Service, network: NetworkID, app: str = "") -> NetworkService:

@@ -198,6 +198,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         fixed_addresses: the static IP addresses of its only task; they replace the virtual IPs
             of the same IP version.
         holding: while no task serves, new TCP connections to the virtual IPs wait for one.
+        is_single: it never runs two tasks at once, so its virtual IPs are its task's identity.
     """
 
     network_id: NetworkID
@@ -210,6 +211,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     fixed_addresses: tuple[str, ...] = ()
     holding: bool = False
     is_job: bool = False
+    is_single: bool = False
 
     @property
     def key(self) -> str:

@@ -28,7 +28,7 @@ from typing import ParamSpec, Protocol, TypeVar
 import msgspec
 import structlog
 
-from agent.network.desired_state import RESOLVER
+from agent.network.desired_state import RESOLVER, Interface
 from agent.network.dns.namespace_sockets import (
     open_dns_sockets,
     open_rule_events,
@@ -36,7 +36,12 @@ from agent.network.dns.namespace_sockets import (
     open_socket_beside,
     run_beside,
 )
-from agent.network.dns.network_views import NetworkView, lookup_order, virtual_ip_overrides
+from agent.network.dns.network_views import (
+    NetworkView,
+    lookup_order,
+    sources_of,
+    virtual_ip_overrides,
+)
 from agent.network.dns.server import DnsServer, Sockets, Upstream
 from agent.network.dns.upstream import HostServers, open_here
 from agent.network.load_balancing import Backends, changed_backends
@@ -89,6 +94,7 @@ class _Container:
     Attributes:
         app: the app whose names it resolves first.
         addresses: its IPv4 addresses, which identify the task in views.
+        replaced: those of them in whose place its interfaces have a virtual IP.
         overrides: virtual IPs with backends specific to this container.
         sockets: of its DNS server; None while they cannot be opened.
         rules_applied: its nftables rules are up to date.
@@ -97,11 +103,17 @@ class _Container:
     """
 
     def __init__(
-        self, name: str, descriptor: int, networks: tuple[str, ...], forwarding: DnsForwarding
+        self,
+        name: str,
+        descriptor: int,
+        networks: tuple[str, ...],
+        forwarding: DnsForwarding,
+        interfaces: Sequence[Interface],
     ) -> None:
         self.name = name
         self.app = ""
-        self.addresses: Sequence[str] = ()
+        self.addresses = [interface.ipv4 for interface in interfaces]
+        self.replaced = [interface.ipv4 for interface in interfaces if interface.virtual_ips]
         self.overrides: Mapping[str, Backends] = {}
         self.networks = networks
         self.forwarding = forwarding
@@ -111,7 +123,7 @@ class _Container:
         except BaseException:
             channel.close()
             raise
-        self.rules = ContainerRules(name, channel)
+        self.rules = ContainerRules(name, channel, interfaces)
         self.sockets: Sockets | None = None
         self.rules_applied = False
         self.rules_changed = False
@@ -186,7 +198,7 @@ class ContainerDns:
         networks: Sequence[str],
         forwarding: DnsForwarding = LIKE_HOST,
         app: str = "",
-        addresses: Sequence[str] = (),
+        interfaces: Sequence[Interface] = (),
     ) -> None:
         """Give a container DNS and virtual IPs.
 
@@ -196,7 +208,7 @@ class ContainerDns:
             networks: the keys of its networks' views, in the order of lookup.
             forwarding: name servers for all other names.
             app: the app that it is a task of.
-            addresses: its IPv4 addresses on those networks.
+            interfaces: its interfaces on those networks.
 
         Raises:
             AlreadyExists: it is already open.
@@ -206,9 +218,9 @@ class ContainerDns:
             if container in self._containers:
                 raise AlreadyExists(f"container {container} already has DNS set up")
             opened = await self._call(
-                _Container, container, descriptor, tuple(networks), forwarding
+                _Container, container, descriptor, tuple(networks), forwarding, interfaces
             )
-            opened.app, opened.addresses = app, addresses
+            opened.app = app
             self._containers[container] = opened
             self._listen(opened)
             try:
@@ -362,7 +374,7 @@ class ContainerDns:
         for each in chosen:
             keys = (each.name, *each.networks)  # its own aliases (links) come first
             views = [self._views[n] for n in keys if n in self._views]
-            zones = lookup_order(views, each.app, each.addresses)
+            zones = lookup_order(views, each.app, each.addresses, each.replaced)
             if each.sockets is not None and (each.rules_applied or each.served):
                 self._server.serve(each.name, each.sockets, zones, self._upstream(each))
                 each.served = True
@@ -379,6 +391,7 @@ class ContainerDns:
                 if container.rules_applied:
                     self._update_rules(container, changed_vips)
                 elif all(n in self._views for n in container.networks):
+                    container.rules.set_sources(sources_of(self._views_of(container)))
                     container.rules.replace_all(self._virtual_ips(container))
                     container.rules_applied, container.problem = True, ""
             except OSError as error:
@@ -389,6 +402,7 @@ class ContainerDns:
 
     def _update_rules(self, container: _Container, changed_vips: _ChangedVips) -> None:
         views = self._views_of(container)
+        container.rules.set_sources(sources_of(views))
         wanted: dict[str, Backends | None] = {}
         for view in views if container.overrides else ():
             shared = view.virtual_ips

@@ -11,6 +11,7 @@ import msgspec
 
 from agent.network.desired_state import ClusterNetworks, Endpoint
 from agent.network.dns.answers import Zone
+from agent.network.dns.single_tasks import source_addresses
 from agent.network.dns.task_views import TaskView, reachable_in_app, task_views
 from agent.network.dns.zones import (
     NamedContainer,
@@ -35,6 +36,7 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
         app_zones: for each app, a zone with only its services.
         app_virtual_ips: per app, virtual IP overrides that let its tasks reach starting tasks.
         tasks: per-task overrides for this node's tasks, by IPv4 address.
+        sources: the virtual IP that each address of a single task appears as.
     """
 
     zone: Zone
@@ -43,23 +45,39 @@ class NetworkView(msgspec.Struct, frozen=True, kw_only=True):
     app_zones: Mapping[str, Zone] = {}
     app_virtual_ips: Mapping[str, Mapping[str, Backends]] = {}
     tasks: Mapping[str, TaskView] = {}
+    sources: Mapping[str, str] = {}
 
 
 def lookup_order(
-    views: Sequence[NetworkView], app: str, addresses: Sequence[str] = ()
+    views: Sequence[NetworkView],
+    app: str,
+    addresses: Sequence[str] = (),
+    replaced: Sequence[str] = (),
 ) -> list[Zone]:
     """Return the zones to search for a container of an app ("" for none).
 
     The container's own service, identified by `addresses`, comes first. The app's services and
     then its networks follow, so another app on a shared network cannot shadow a name such as
-    `db`.
+    `db`. `replaced` are the addresses in whose place the container has a virtual IP.
     """
     if not app:
         return [view.zone for view in views]
     own_first = sorted(views, key=lambda view: view.app != app)
     services = [view.app_zones[app] for view in own_first if app in view.app_zones]
-    itself = [task.zone for task in _task_views(own_first, addresses) if task.zone is not None]
-    return itself + services + [view.zone for view in own_first]
+    itself = (
+        view.tasks[address].stable_zone if address in replaced else view.tasks[address].zone
+        for view in own_first
+        for address in addresses
+        if address in view.tasks
+    )
+    return [*filter(None, itself), *services, *(view.zone for view in own_first)]
+
+
+def sources_of(views: Sequence[NetworkView]) -> Mapping[str, str]:
+    """Return the virtual IP that each single task on these networks appears as."""
+    if len(views) == 1:
+        return views[0].sources
+    return {task: address for view in views for task, address in view.sources.items()}
 
 
 def virtual_ip_overrides(
@@ -112,6 +130,7 @@ class _ServicePart(msgspec.Struct, frozen=True):
     app_names: ZonePart
     app_virtual_ips: Mapping[str, Backends] = {}
     tasks: Mapping[str, TaskView] = {}
+    sources: Mapping[str, str] = {}
 
 
 class _CachedView(msgspec.Struct, frozen=True):
@@ -188,7 +207,9 @@ def _build_view(
     by_app: defaultdict[str, list[ZonePart]] = defaultdict(list)
     app_virtual_ips: dict[str, dict[str, Backends]] = {}
     tasks: dict[str, TaskView] = {}
+    sources: dict[str, str] = {}
     for part in parts.values():
+        sources.update(part.sources)
         virtual.update(part.virtual_ips)
         by_app[part.app].append(part.app_names)
         tasks.update(part.tasks)
@@ -202,6 +223,7 @@ def _build_view(
         app_zones={app: app_zone(network, names) for app, names in by_app.items() if app},
         app_virtual_ips=app_virtual_ips,
         tasks=tasks,
+        sources=sources,
     )
     return _CachedView(network, parts, view)
 
@@ -237,6 +259,9 @@ def _service_part(
         app_names,
         app_virtual_ips,
         task_views(network, service, endpoints, node),
+        # A task connects before it is reported as starting, and while it stops. Once its
+        # successor has started, a task on a lost node no longer speaks for the service.
+        source_addresses(service, reachable_in_app(endpoints) or endpoints),
     )
 
 

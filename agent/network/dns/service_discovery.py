@@ -84,9 +84,7 @@ class DnsServiceDiscovery:
         if not networks:
             return
         app = app_of_container(endpoint, self._networks) if self._networks else ""
-        addresses = [
-            interface.ipv4 for interface in endpoint.interfaces if interface.network in networks
-        ]
+        interfaces = [each for each in endpoint.interfaces if each.network in networks]
         try:
             descriptor = os.open(netns, os.O_RDONLY | os.O_CLOEXEC)
         except OSError as error:
@@ -94,7 +92,7 @@ class DnsServiceDiscovery:
         try:
             if app and not is_running:
                 await self._redirect_inbound(endpoint, descriptor, app)
-            await self._dns.open(container, descriptor, networks, forwarding, app, addresses)
+            await self._dns.open(container, descriptor, networks, forwarding, app, interfaces)
         finally:
             os.close(descriptor)
         await self._remember(endpoint)

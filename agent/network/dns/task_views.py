@@ -1,9 +1,9 @@
 """Per-task DNS and virtual IP overrides for reaching the task's own service. Pure.
 
-A program cannot listen on a virtual IP, and during an update the virtual IP routes to the old
-task. So in a `shoal deploy` app, a task's service name resolves to its own IP address, unless
-it is serving alongside other replicas. Outside such apps, the virtual IP routes a task to
-itself while no task is serving.
+A program can listen only on an address of its interface, and during an update the virtual IP
+routes to the old task. So in a `shoal deploy` app, a task's service name resolves to the
+address of its interface, unless it is serving alongside other replicas. Outside such apps, the
+virtual IP routes a task to itself while no task is serving.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,15 +11,20 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from agent.network.dns.answers import Zone
+from agent.network.dns.single_tasks import stable_addresses
 from agent.network.load_balancing import Backends, packed, virtual_ips_to
 from shoal.model.assignment import NetworkEndpoint, NetworkService
 from shoal.model.ids import NodeID
 
 
 class TaskView(msgspec.Struct, frozen=True, kw_only=True):
-    """Names and virtual IPs that take precedence in one task's container, on one network."""
+    """Names and virtual IPs that take precedence in one task's container, on one network.
+
+    `stable_zone` replaces `zone` if the task's interface has the service's virtual IP.
+    """
 
     zone: Zone | None = None
+    stable_zone: Zone | None = None
     virtual_ips: Mapping[str, Backends] = {}
 
 
@@ -41,29 +46,44 @@ def task_views(
             t.addresses[0]: TaskView(virtual_ips=virtual_ips_to(service, [t])) for t in local
         }
     reachable = reachable_in_app(endpoints)
-    if len({_slot(endpoint) for endpoint in reachable}) > 1:
-        local = [task for task in local if not task.serving]
+    has_replicas = len({_slot(endpoint) for endpoint in reachable}) > 1
     return {
-        task.addresses[0]: TaskView(zone=_own_zone(network, service, task, reachable))
+        task.addresses[0]: _app_task_view(
+            network, service, task, reachable, is_balanced=has_replicas and task.serving
+        )
         for task in local
     }
 
 
-def _own_zone(
+def _app_task_view(
     network: str,
     service: NetworkService,
     task: NetworkEndpoint,
     reachable: Sequence[NetworkEndpoint],
-) -> Zone:
-    """Build the DNS zone a task sees for its own service, listing itself first."""
-    replicas = [other for other in reachable if _slot(other) != _slot(task)]
-    own = tuple(map(packed, task.addresses))
-    with_replicas = own + tuple(packed(a) for other in replicas for a in other.addresses)
-    names: dict[str, tuple[bytes, ...]] = {}
-    for name in (service.name, *service.aliases):
-        names[name.lower()] = own if service.virtual_ips else with_replicas
-        names[f"tasks.{name.lower()}"] = with_replicas
-    return Zone(network=network.lower(), names=names, pointers={}, ordered=True)
+    *,
+    is_balanced: bool,
+) -> TaskView:
+    """Build the zones that a task sees for its own service.
+
+    A task that has the virtual IP reaches only itself there, so DNS balances for it instead.
+    """
+    replicas = [
+        a for other in reachable if _slot(other) != _slot(task) for a in other.addresses
+    ]
+
+    def zone(own: Sequence[str]) -> Zone:
+        with_replicas = tuple(map(packed, (*own, *replicas)))
+        is_alone = service.virtual_ips and not is_balanced
+        names: dict[str, tuple[bytes, ...]] = {}
+        for name in (service.name, *service.aliases):
+            names[name.lower()] = with_replicas[: len(own)] if is_alone else with_replicas
+            names[f"tasks.{name.lower()}"] = with_replicas
+        return Zone(network=network.lower(), names=names, pointers={}, ordered=not is_balanced)
+
+    return TaskView(
+        zone=None if is_balanced else zone(task.addresses),
+        stable_zone=zone(stable_addresses(service, task)),
+    )
 
 
 def _slot(endpoint: NetworkEndpoint) -> int | str:

@@ -12,6 +12,7 @@ import msgspec
 
 from agent.network.dns import messages
 from agent.network.dns.answers import Zone
+from agent.network.dns.single_tasks import known_addresses
 from agent.network.load_balancing import packed
 from shoal.model.assignment import AssignedNetwork, NetworkEndpoint, NetworkService
 
@@ -67,17 +68,31 @@ def zone_part(
     own = dict.fromkeys(virtual, full) if messages.is_name(full) else {}
     return ZonePart(
         services=service_names(service, serving),
-        hosts=hosts.hosts,
+        hosts={**hosts.hosts, **_stable_names(service, endpoints)},
         pointers={**own, **hosts.pointers},
         ports=_named_ports(network, service, serving),
     )
+
+
+def _stable_names(
+    service: NetworkService, endpoints: Sequence[NetworkEndpoint]
+) -> dict[str, tuple[Addresses, Addresses]]:
+    """Return a single task's names, except the task's own, which stays with its address."""
+    is_serving = any(endpoint.serving for endpoint in endpoints)
+    found: dict[str, tuple[Addresses, Addresses]] = {}
+    for endpoint in endpoints if service.is_single else ():
+        addresses = tuple(map(packed, known_addresses(service, endpoint)))
+        for name in endpoint.names[1:]:
+            found[name.lower()] = (addresses if is_serving else (), addresses)
+    return found
 
 
 def service_names(
     service: NetworkService, reachable: Sequence[NetworkEndpoint]
 ) -> dict[str, Addresses]:
     """Map a service's DNS names to addresses, given its reachable tasks."""
-    tasks = tuple(packed(a) for endpoint in reachable for a in endpoint.addresses)
+    known = (a for endpoint in reachable for a in known_addresses(service, endpoint))
+    tasks = tuple(map(packed, dict.fromkeys(known)))
     stable = tuple(packed(a) for a in (*service.virtual_ips, *service.fixed_addresses))
     names: dict[str, Addresses] = {}
     for name in (service.name, *service.aliases):

@@ -1,6 +1,7 @@
 """`Channel` requests for addresses, routes, neighbour entries and forwarding entries. Pure."""
 
 import errno
+import struct
 
 from agent.network.netlink.channel import CREATE, REPLACE, Request, attribute, nested, u32
 from agent.network.netlink.rtnetlink_format import (
@@ -28,12 +29,15 @@ from agent.network.netlink.rtnetlink_format import (
 
 _PROTOCOL_STATIC, _UNIVERSE, _UNICAST, _ONLINK = 4, 0, 1, 4
 _NO_DETECTION = 0x2
+_LOCAL_TABLE, _HOST_SCOPE, _LOCAL = 255, 254, 2
+_FOREVER = 0xFFFFFFFF
 
 
-def new_address(index: int, address: str) -> Request:
+def new_address(index: int, address: str, *, deprecated: bool = False) -> Request:
     """Add an address with prefix length; the kernel adds the route to its subnet.
 
-    IPv6 addresses skip duplicate address detection, since no other host has them.
+    IPv6 addresses skip duplicate address detection, since no other host has them. The kernel
+    avoids a `deprecated` one as the source of new connections.
     """
     family, packed, length = _subnet(address)
     flags = _NO_DETECTION if family == AF_INET6 else 0
@@ -43,6 +47,8 @@ def new_address(index: int, address: str) -> Request:
         hosts = (1 << (32 - length)) - 1
         broadcast = (int.from_bytes(packed, "big") | hosts).to_bytes(4, "big")
         body += attribute(4, broadcast)
+    if deprecated:
+        body += attribute(6, struct.pack("=4I", 0, _FOREVER, 0, 0))
     return Request(f"add address {address}", NEWADDR, CREATE | REPLACE, body)
 
 
@@ -79,6 +85,14 @@ def new_link_route(index: int, subnet: str) -> Request:
     family, packed, length = _subnet(subnet)
     body = _route(family, length) + attribute(1, packed) + u32(4, index)
     return Request(f"add route to {subnet}", NEWROUTE, CREATE | REPLACE, body)
+
+
+def new_local_route(index: int, address: str) -> Request:
+    """Accept packets and answer ARP for an IPv4 address that no interface lists."""
+    family, packed = packed_address(address)
+    kind = (_LOCAL_TABLE, _PROTOCOL_STATIC, _HOST_SCOPE, _LOCAL)
+    body = ROUTE.pack(family, 32, 0, 0, *kind, 0) + attribute(1, packed) + u32(4, index)
+    return Request(f"add local route to {address}", NEWROUTE, CREATE | REPLACE, body)
 
 
 def delete_route(index: int, subnet: str) -> Request:

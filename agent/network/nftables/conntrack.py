@@ -24,13 +24,18 @@ _CONNECTIONLESS = (socket.IPPROTO_UDP, socket.IPPROTO_ICMP, _ICMP6)
 
 
 class Flow(msgspec.Struct, frozen=True, kw_only=True):
-    """A tracked flow: the address and port that the client sent to, and the backend."""
+    """A tracked flow: the address and port that the client sent to, and the backend.
+
+    `source` is the client's address in its packets, `seen_source` the one after translation.
+    """
 
     family: int
     protocol: int
     destination: str
     port: int
     backend: tuple[str, int]
+    source: str
+    seen_source: str
     original: bytes
 
 
@@ -52,11 +57,18 @@ def delete_stale_udp_flows(
 
 
 def delete_flows(channel: Channel, removed: Collection[tuple[str, str]]) -> int:
-    """Delete UDP and ping flows to the `removed` (virtual IP, backend) pairs."""
+    """Delete UDP and ping flows to and from the `removed` (virtual IP, task) pairs."""
     if not count_flows(channel):
         return 0
+
+    def is_stale(flow: Flow) -> bool:
+        is_translated = flow.seen_source != flow.source
+        return (flow.destination, flow.backend[0]) in removed or (
+            is_translated and (flow.seen_source, flow.source) in removed
+        )
+
     return sum(
-        _delete(channel, family, lambda flow: (flow.destination, flow.backend[0]) in removed)
+        _delete(channel, family, is_stale)
         for family, mark in ((socket.AF_INET, "."), (socket.AF_INET6, ":"))
         if any(mark in destination for destination, _ in removed)
     )
@@ -117,5 +129,7 @@ def parse_flow(message: Message) -> Flow | None:
             socket.inet_ntop(family, reply_addresses[source]),
             int.from_bytes(reply_ports.get(2, b""), "big"),
         ),
+        source=socket.inet_ntop(family, addresses[source]),
+        seen_source=socket.inet_ntop(family, reply_addresses[destination]),
         original=found[_ORIGINAL],
     )

@@ -1,4 +1,4 @@
-"""Applies virtual IPs and the DNS redirect to one container's nftables table, and repairs it.
+"""Applies virtual IPs and the DNS redirect to one container's nftables rules, and repairs them.
 
 The table is read only at startup, and when the generation number shows that another program
 changed the rules. So the cost of a change does not depend on the size of the table.
@@ -14,12 +14,13 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 import msgspec
 import structlog
 
-from agent.network.desired_state import RESOLVER
+from agent.network.desired_state import RESOLVER, Interface
 from agent.network.load_balancing import (
     Backends,
     VipChange,
     VipState,
     apply_changes,
+    canonical,
     changed_backends,
     family,
     packed,
@@ -28,8 +29,9 @@ from agent.network.load_balancing import (
 )
 from agent.network.netlink.channel import Channel, Request
 from agent.network.nftables import messages as nft
-from agent.network.nftables import resolver_rules, vip_rules
+from agent.network.nftables import own_address_rules, resolver_rules, source_rules, vip_rules
 from agent.network.nftables.conntrack import count_flows, delete_flows
+from agent.network.nftables.source_rules import Sources
 from agent.network.nftables.vip_rules import Family, PickChain
 
 _log = structlog.get_logger(__name__)
@@ -39,31 +41,57 @@ class _Table(msgspec.Struct):
     """The table's contents, as read or as last written.
 
     Attributes:
-        redirects_dns: False if an agent before 0.4 wrote it.
+        is_complete: False if an agent before 0.4 wrote it, without DNS redirect and sources.
     """
 
     vips: dict[str, VipState]
     picks: set[PickChain]
-    redirects_dns: bool = True
+    is_complete: bool = True
+    sources: Sources = {}
 
     def backends(self) -> dict[str, Backends]:
         return {address: state.target for address, state in self.vips.items()}
 
 
 class ContainerRules:
-    """A container's nftables table; owns `channel`, a netfilter socket in its namespace."""
+    """A container's nftables table; owns `channel`, a netfilter socket in its namespace.
 
-    def __init__(self, container: str, channel: Channel) -> None:
+    A virtual IP on one of its `interfaces` is the container itself, and is not balanced.
+    """
+
+    def __init__(
+        self, container: str, channel: Channel, interfaces: Sequence[Interface] = ()
+    ) -> None:
+        self._interfaces = interfaces
+        self._own = {canonical(a) for each in interfaces for a in each.replaced.values()}
+        self._sources: Sources = {}
         self._container = container
         self._channel = channel
         self._table: _Table | None = None
         self._generation = 0
         self._flows_recorded = True
 
+    def set_sources(self, sources: Sources) -> None:
+        """Set the tasks that appear under a virtual IP; `replace_all` applies the first."""
+        self._sources, table = sources, self._table
+        if table is None or table.sources == sources:
+            return
+        self._table = None  # unknown if this fails
+        try:
+            self._transact(list(source_rules.change_requests(table.sources, sources)))
+        except OSError as error:
+            if error.errno != errno.ERESTART:
+                raise
+            self._table = table
+            self.replace_all(table.backends())
+            return
+        self._table = msgspec.structs.replace(table, sources=sources)
+        self._delete_lost_flows((), table.sources)
+
     def update(self, wanted: Mapping[str, Backends | None]) -> None:
         """Change only these virtual IPs (None removes one). Call `replace_all` first."""
         table = self._table or _Table({}, set())
-        todo = plan_changes(table.vips, wanted)
+        todo = plan_changes(table.vips, {a: b for a, b in wanted.items() if a not in self._own})
         if not todo:
             return
         new_picks = _pick_chains_after(todo) - table.picks
@@ -84,6 +112,7 @@ class ContainerRules:
 
     def replace_all(self, wanted: Mapping[str, Backends]) -> None:
         """Make the table hold exactly these virtual IPs, keeping correct entries."""
+        wanted = {address: to for address, to in wanted.items() if address not in self._own}
         last_written = self._table or _Table({}, set())
         self._table = None
         for _ in range(5):
@@ -101,9 +130,15 @@ class ContainerRules:
                 vips = apply_changes({}, plan_changes({}, wanted))
                 after = _Table(vips, vip_rules.pick_chains_for(vips.values()))
                 requests = vip_rules.replacement(list(vips.values()))
-            adds_redirect = found is None or not found.redirects_dns
+            adds_redirect = found is None or not found.is_complete
             if adds_redirect:
                 requests += resolver_rules.chain_requests(resolver_rules.supported_chains())
+                requests += source_rules.chain_requests()
+            after.sources = self._sources
+            requests += source_rules.change_requests(
+                found.sources if found else {}, after.sources
+            )
+            requests += own_address_rules.missing_requests(self._channel, self._interfaces)
             try:
                 self._transact(requests)
             except OSError as error:
@@ -115,7 +150,7 @@ class ContainerRules:
                 self._flows_recorded = count_flows(self._channel) == 0
             if adds_redirect:
                 self._delete_untranslated_queries()
-            self._delete_lost_flows(todo)
+            self._delete_lost_flows(todo, before.sources)
             return
         raise OSError(errno.EAGAIN, "a container's rules change all the time")
 
@@ -125,7 +160,9 @@ class ContainerRules:
             generation = nft.read_generation(self._channel)
             if generation == self._generation:
                 return False
-            if self._read() == self._table:
+            if self._read() == self._table and not own_address_rules.missing_requests(
+                self._channel, self._interfaces
+            ):
                 self._generation = generation
                 return False
         self.replace_all(wanted())
@@ -150,12 +187,21 @@ class ContainerRules:
         if any(chain.kind == "nat" for chain in resolver_rules.supported_chains()):
             delete_flows(self._channel, {(RESOLVER, RESOLVER)})
 
-    def _delete_lost_flows(self, done: Iterable[VipChange]) -> None:
-        """Delete UDP and ping flows to removed backends.
+    def _delete_lost_flows(
+        self, done: Iterable[VipChange], old_sources: Sources | None = None
+    ) -> None:
+        """Delete UDP and ping flows with removed backends and sources.
 
+        A former source that is still a backend keeps its flows: its service was scaled up.
         Listing flows is slow (`conntrack`), so it is skipped if no such flow can exist.
         """
         lost = [pair for change in done for pair in change.removed_backends()]
+        vips = self._table.vips if self._table is not None else {}
+        lost += [
+            (address, task)
+            for task, address in (old_sources or {}).items() - self._sources.items()
+            if address not in vips or task not in vips[address].backends
+        ]
         if self._flows_recorded:
             addresses = {address for address, _ in lost}
             non_tcp = {address for address in addresses if self._has_non_tcp_flows(address)}
@@ -186,16 +232,17 @@ class ContainerRules:
                     vip_rules.parse_pick_chain(kind, key, nft.read_goto(data))
                     for key, data in self._elements(kind.picks)
                 }
+            chains = nft.read_chains(self._channel, vip_rules.TABLE)
+            vip_chains = vip_rules.all_chains(table.picks)
+            table.is_complete = chains != vip_chains
+            if table.is_complete:
+                table.sources = source_rules.read_sources(self._channel)
         except (OSError, ValueError):
             return None
-        chains = nft.read_chains(self._channel, vip_rules.TABLE)
-        vip_chains = vip_rules.all_chains(table.picks)
-        table.redirects_dns = chains != vip_chains
-        dns_chains = resolver_rules.supported_chains() if table.redirects_dns else ()
-        if chains != vip_chains | {dns.name for dns in dns_chains}:
+        newer_rules = _newer_rules() if table.is_complete else []
+        if chains != vip_chains | {chain for chain, _ in newer_rules}:
             return None
-        dns_rules = [(dns.name, list(rule)) for dns in dns_chains for rule in dns.rules]
-        for chain, rule in (*vip_rules.all_rules(table.picks), *dns_rules):
+        for chain, rule in (*vip_rules.all_rules(table.picks), *newer_rules):
             there = found[chain]
             if not there or not nft.same_expressions(rule, there.pop(0)):
                 return None
@@ -221,6 +268,15 @@ class ContainerRules:
 
     def _elements(self, name: str) -> list[nft.Element]:
         return nft.read_elements(self._channel, vip_rules.TABLE, name)
+
+
+def _newer_rules() -> list[tuple[str, list[bytes]]]:
+    """Return the rules that the table of an agent before 0.4 lacks, each with its chain."""
+    dns_chains = resolver_rules.supported_chains()
+    return [
+        *((dns.name, list(rule)) for dns in dns_chains for rule in dns.rules),
+        *source_rules.rules(),
+    ]
 
 
 def _pick_chains_after(done: Iterable[VipChange]) -> set[PickChain]:

@@ -47,16 +47,18 @@ def add_inbound_rules(netns: int, gateway_side: Interface, own: Interface) -> No
         nft.add_base_chain(TABLE, _UNHEARD, "filter", _HOOK_PREROUTING, -80),
     ]
     for version, outer, inner in (
-        (4, gateway_side.ipv4, own.ipv4),
-        (6, gateway_side.ipv6, own.ipv6),
+        (4, gateway_side.ipv4, own.inner_address(own.ipv4)),
+        (6, gateway_side.ipv6, own.inner_address(own.ipv6)),
     ):
         if outer and inner:
-            requests += _rules(FAMILIES[version], packed(outer), packed(inner))
+            requests += _rules(
+                FAMILIES[version], gateway_side.name, packed(outer), packed(inner)
+            )
     with contextlib.closing(channel):
         nft.transact(channel, requests)
 
 
-def _rules(family: Family, outer: bytes, inner: bytes) -> Iterator[Request]:
+def _rules(family: Family, gateway_side: str, outer: bytes, inner: bytes) -> Iterator[Request]:
     tcp, udp = (
         [nft.load_protocol(), nft.equals(bytes([number]))]
         for number in (socket.IPPROTO_TCP, socket.IPPROTO_UDP)
@@ -69,6 +71,7 @@ def _rules(family: Family, outer: bytes, inner: bytes) -> Iterator[Request]:
         yield nft.add_rule(TABLE, _REDIRECT, [*arriving, *protocol, *redirect])
     status = [nft.load_ct_status(), nft.mask(TRANSLATED | _CONFIRMED)]
     translated = [*status, nft.equals(struct.pack("=I", TRANSLATED))]
-    redirected = [*udp, *translated, *destination(family), nft.equals(inner)]
+    from_gateway = [nft.load_input_name(), nft.equals_name(gateway_side)]
+    redirected = [*from_gateway, *udp, *translated, *destination(family), nft.equals(inner)]
     yield nft.add_rule(TABLE, _UNHEARD, [*redirected, *accept_if_heard])
     yield nft.add_rule(TABLE, _UNHEARD, [*redirected, nft.verdict(_DROP)])

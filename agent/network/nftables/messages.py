@@ -220,6 +220,21 @@ def load_protocol(offset: int = 0) -> bytes:
     return _expression("meta", _number(1, _register(offset)), _number(2, 16))
 
 
+def load_input_index() -> bytes:
+    """`meta iif`: 0 for a packet that the namespace itself sends."""
+    return _expression("meta", _number(1, _REGISTER), _number(2, 4))
+
+
+def load_input_name() -> bytes:
+    """`meta iifname`."""
+    return _expression("meta", _number(1, _REGISTER), _number(2, 6))
+
+
+def load_output_name() -> bytes:
+    """`meta oifname`."""
+    return _expression("meta", _number(1, _REGISTER), _number(2, 7))
+
+
 def load_port(offset: int = 0, field: int = DESTINATION_PORT) -> bytes:
     """`th dport` or `th sport`, stored at `offset` bytes in the register."""
     fields = (_number(1, _register(offset)), _number(2, 2), _number(3, field), _number(4, 2))
@@ -276,6 +291,11 @@ def equals(data: bytes) -> bytes:
     return _compare(0, data)
 
 
+def equals_name(interface: str) -> bytes:
+    """Continue if the register has this name of an interface."""
+    return equals(interface.encode().ljust(16, b"\0"))
+
+
 def differs(data: bytes) -> bytes:
     """Continue if the register does not equal this value."""
     return _compare(1, data)
@@ -327,6 +347,11 @@ def dnat(family: int, port_offset: int = 0) -> bytes:
     if port_offset:
         fields.append(_number(5, _REGISTER_32 + port_offset // 4))
     return _expression("nat", *fields)
+
+
+def snat(family: int) -> bytes:
+    """`snat` to the IP address in the register."""
+    return _expression("nat", _number(1, 0), _number(2, family), _number(3, _REGISTER))
 
 
 def reset_tcp() -> bytes:

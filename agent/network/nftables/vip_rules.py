@@ -265,6 +265,15 @@ def destination(kind: Family) -> list[bytes]:
     ]
 
 
+def source(kind: Family) -> list[bytes]:
+    """Load the source address, which precedes the destination in both families' headers."""
+    return [
+        nft.load_family(),
+        nft.equals(bytes([kind.protocol])),
+        nft.load_payload(kind.destination - kind.length, kind.length),
+    ]
+
+
 def all_rules(picks: Iterable[PickChain]) -> Iterator[tuple[str, list[bytes]]]:
     """Yield the chain and expressions of every expected rule, in order."""
     yield from _fixed_rules()

@@ -1,0 +1,77 @@
+"""Rules that show a container the virtual IP of a single task as that task's source address.
+
+Packets between containers always carry task addresses. The receiver translates the source, just
+as the sender translates the destination. In the table of `vip_rules`, for each IP version:
+
+    map sources4 { type ipv4_addr : ipv4_addr }       task : virtual IP
+    chain in     { type nat hook input priority 100; snat ip to ip saddr map @sources4 }
+    chain seen   { type filter hook input priority 110;
+                   meta l4proto != tcp ct status snat add @loose4 { ip saddr } }
+
+Replies get the task's address back before they reach `guard`. An agent before 0.4 replaces a
+table that has the chains, so no stale element outlives a downgrade.
+"""
+
+import socket
+from collections.abc import Iterator, Mapping
+
+from agent.network.load_balancing import family, packed
+from agent.network.netlink.channel import Channel, Request
+from agent.network.nftables import messages as nft
+from agent.network.nftables.vip_rules import FAMILIES, TABLE, Family, source
+
+_IN, _SEEN = "in", "seen"
+_HOOK_INPUT = 1
+_SOURCE_TRANSLATED = 0x10
+
+Sources = Mapping[str, str]
+"""Virtual IPs by task address, both in canonical form."""
+
+
+def _map_name(kind: Family) -> str:
+    return f"sources{kind.number}"
+
+
+def rules() -> Iterator[tuple[str, list[bytes]]]:
+    """Yield the chain and expressions of every rule, in order."""
+    non_tcp = [nft.load_protocol(), nft.differs(bytes([socket.IPPROTO_TCP]))]
+    translated = [nft.load_ct_status(), nft.mask(_SOURCE_TRANSLATED), nft.differs(bytes(4))]
+    for kind in FAMILIES.values():
+        yield _IN, [*source(kind), nft.look_up(_map_name(kind)), nft.snat(kind.protocol)]
+        yield _SEEN, [*non_tcp, *translated, *source(kind), nft.add_to_set(kind.non_tcp)]
+
+
+def chain_requests() -> Iterator[Request]:
+    """Yield requests that add the chains and their empty maps to a table that lacks them."""
+    for kind in FAMILIES.values():
+        address = (kind.type, kind.length)
+        yield nft.add_map(TABLE, _map_name(kind), kind.number * 10 + 5, address, address)
+    yield nft.add_base_chain(TABLE, _IN, "nat", _HOOK_INPUT, 100)
+    yield nft.add_base_chain(TABLE, _SEEN, "filter", _HOOK_INPUT, 110)
+    for chain, rule in rules():
+        yield nft.add_rule(TABLE, chain, rule)
+
+
+def change_requests(old: Sources, new: Sources) -> Iterator[Request]:
+    """Yield requests that turn the maps' elements from `old` into `new`."""
+    removed, added = old.items() - new.items(), new.items() - old.items()
+    for number, kind in FAMILIES.items():
+        keys = [packed(task) for task, _ in removed if family(task) == number]
+        yield from nft.delete_elements(TABLE, _map_name(kind), keys)
+        elements = [
+            (packed(task), nft.value_data(packed(virtual_ip)))
+            for task, virtual_ip in added
+            if family(task) == number
+        ]
+        yield from nft.add_elements(TABLE, _map_name(kind), elements)
+
+
+def read_sources(channel: Channel) -> dict[str, str]:
+    """Return the maps' elements; raise OSError (ENOENT) if a map is missing."""
+    return {
+        socket.inet_ntop(kind.protocol, key): socket.inet_ntop(
+            kind.protocol, nft.read_value(data)
+        )
+        for kind in FAMILIES.values()
+        for key, data in nft.read_elements(channel, TABLE, _map_name(kind))
+    }
