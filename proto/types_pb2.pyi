@@ -1519,6 +1519,7 @@ class NetworkEndpoint(_message.Message):
     SERVING_FIELD_NUMBER: _builtins.int
     STARTING_FIELD_NUMBER: _builtins.int
     SLOT_FIELD_NUMBER: _builtins.int
+    HOSTNAME_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     task_id: _builtins.str
     node_id: _builtins.str
@@ -1528,6 +1529,7 @@ class NetworkEndpoint(_message.Message):
     serving: _builtins.bool
     starting: _builtins.bool
     slot: _builtins.int
+    hostname: _builtins.str
     @_builtins.property
     def addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1546,10 +1548,11 @@ class NetworkEndpoint(_message.Message):
         serving: _builtins.bool = ...,
         starting: _builtins.bool = ...,
         slot: _builtins.int = ...,
+        hostname: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "mac", b"mac", "names", b"names", "network_id", b"network_id", "node_id", b"node_id", "service_id", b"service_id", "serving", b"serving", "slot", b"slot", "starting", b"starting", "task_id", b"task_id", "underlay", b"underlay"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["addresses", b"addresses", "hostname", b"hostname", "mac", b"mac", "names", b"names", "network_id", b"network_id", "node_id", b"node_id", "service_id", b"service_id", "serving", b"serving", "slot", b"slot", "starting", b"starting", "task_id", b"task_id", "underlay", b"underlay"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1572,6 +1575,7 @@ class NetworkService(_message.Message):
     HOLDING_FIELD_NUMBER: _builtins.int
     IS_JOB_FIELD_NUMBER: _builtins.int
     IS_SINGLE_FIELD_NUMBER: _builtins.int
+    CONTAINER_PREFIX_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
@@ -1579,6 +1583,7 @@ class NetworkService(_message.Message):
     holding: _builtins.bool
     is_job: _builtins.bool
     is_single: _builtins.bool
+    container_prefix: _builtins.str
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1601,10 +1606,11 @@ class NetworkService(_message.Message):
         holding: _builtins.bool = ...,
         is_job: _builtins.bool = ...,
         is_single: _builtins.bool = ...,
+        container_prefix: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "is_job", b"is_job", "is_single", b"is_single", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "is_job", b"is_job", "is_single", b"is_single", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

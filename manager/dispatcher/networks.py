@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from manager.dispatcher.address_holders import distinct_endpoints
-from manager.dispatcher.task_identity import has_single_task
+from manager.dispatcher.task_identity import with_identity
 from manager.serving import (
     gets_requests,
     holds_requests,
@@ -44,6 +44,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.run_options import DOMAINNAME, run_options
 from shoal.model.spec.network import is_encrypted, mtu_of
 from shoal.model.states import TaskState
 from shoal.model.task_context import context_of
@@ -381,7 +382,10 @@ def _network_endpoint(
     if task.attached is not None:
         names.extend(task.attached.aliases)
     if hostname:
-        names.append(expand(hostname, context_of(task, node)))
+        hostname = expand(hostname, context_of(task, node))
+        names.append(hostname)
+        if domain := run_options(task.service_spec.labels).get(DOMAINNAME):
+            hostname = f"{hostname}.{domain}"
     return NetworkEndpoint(
         network_id=attachment.network_id,
         task_id=task.id,
@@ -394,6 +398,7 @@ def _network_endpoint(
         serving=gets_requests(view, task),
         starting=is_wanted_and_starting(task) and not is_down(node),
         slot=task.slot,
+        hostname=hostname,
     )
 
 
@@ -412,13 +417,12 @@ def _services(
             listed_for_tasks[identity] = service
     for service in (*named.values(), *listed_for_tasks.values()):
         app = app_of(service.spec.labels)
-        if not is_deployed_app(view, app):
+        if is_deployed_app(view, app):
+            yield with_identity(
+                view, service, network, network_service(service, network.id, app)
+            )
+        else:
             yield network_service(service, network.id)
-            continue
-        yield msgspec.structs.replace(
-            network_service(service, network.id, app),
-            is_single=network.spec.driver == "overlay" and has_single_task(view, service),
-        )
 
 
 def network_service(service: Service, network: NetworkID, app: str = "") -> NetworkService:

@@ -167,6 +167,7 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             ended.
         starting: its container is started, but it does not serve yet.
         slot: 0 for the task of a global service.
+        hostname: with its domain, if the service sets one; an app's reverse lookups prefer it.
     """
 
     network_id: NetworkID
@@ -180,6 +181,7 @@ class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     serving: bool = False
     starting: bool = False
     slot: int = 0
+    hostname: str = ""
 
     @property
     def key(self) -> str:
@@ -199,6 +201,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
             of the same IP version.
         holding: while no task serves, new TCP connections to the virtual IPs wait for one.
         is_single: it never runs two tasks at once, so its virtual IPs are its task's identity.
+        container_prefix: with a slot appended, the name that Compose gives to a container.
     """
 
     network_id: NetworkID
@@ -212,6 +215,7 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     holding: bool = False
     is_job: bool = False
     is_single: bool = False
+    container_prefix: str = ""
 
     @property
     def key(self) -> str:

@@ -25,6 +25,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         names: addresses of both families by name.
         pointers: the full name of each address.
+        host_names: preferred to `pointers`, if the client resolves them to the same address.
         ports: named ports by `_port._protocol.service`.
         aliases: names that resolve to other names; only used in a container's first zone.
         subnets: first address and prefix length; reverse lookups in them are never forwarded.
@@ -35,6 +36,7 @@ class Zone(msgspec.Struct, frozen=True, kw_only=True):
     network: str
     names: Mapping[str, tuple[bytes, ...]]
     pointers: Mapping[bytes, str]
+    host_names: Mapping[bytes, str] = {}
     ports: Mapping[str, tuple[messages.SrvRecord, ...]] = {}
     aliases: Mapping[str, tuple[str, ...]] = {}
     subnets: tuple[tuple[bytes, int], ...] = ()
@@ -108,12 +110,33 @@ def _answer_pointer(
     if address is None:
         return None
     for zone in zones:
-        if (target := zone.pointers.get(address)) is not None:
+        if target := _host_name(address, zone, zones) or zone.pointers.get(address):
             return messages.pointer(query, query_id, target, max_size)
     for zone in zones:
         if any(_within(address, *subnet) for subnet in zone.subnets):
             return messages.failure(query, query_id, messages.NO_NAME)
     return None
+
+
+def _host_name(address: bytes, zone: Zone, zones: Sequence[Zone]) -> str:
+    """Return the host name of an address in a form that leads back to it; "" if none does.
+
+    A service, or a container on an earlier network, can have the same name.
+    """
+    name = zone.host_names.get(address)
+    forms = (name, f"{name}.{zone.network}") if name else ()
+    confirmed = (form for form in forms if address in _addresses(form.lower(), zones))
+    return next(filter(messages.is_name, confirmed), "")
+
+
+def _addresses(wanted: str, zones: Sequence[Zone]) -> Sequence[bytes]:
+    """Return what `answer` finds for a name."""
+    for zone in zones:
+        for name in zone.matching_names(wanted):
+            found = zone.names.get(name)
+            if found or (zone.final and found is not None):
+                return found
+    return ()
 
 
 def _within(address: bytes, start: bytes, prefix: int) -> bool:

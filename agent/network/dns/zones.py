@@ -43,12 +43,14 @@ class ZonePart(msgspec.Struct, frozen=True, kw_only=True):
         services: addresses by name of the service.
         hosts: per container name, a pair: serving containers' addresses, and all addresses.
         pointers: reverse DNS (PTR) names, by IP address.
+        host_names: names that a reverse lookup prefers, by IP address.
         ports: SRV records for named ports.
     """
 
     services: Mapping[str, Addresses] = {}
     hosts: Mapping[str, tuple[Addresses, Addresses]] = {}
     pointers: Mapping[bytes, str] = {}
+    host_names: Mapping[bytes, str] = {}
     ports: Mapping[str, tuple[messages.SrvRecord, ...]] = {}
 
 
@@ -59,9 +61,11 @@ def zone_part(
 
     If `service` is None, return only container names: endpoints may outlive their service.
     """
-    hosts = _container_names(network, endpoints)
     if service is None:
-        return hosts
+        return _container_names(network, endpoints)
+    if service.app:
+        endpoints = [_with_names_in_app(service, endpoint) for endpoint in endpoints]
+    hosts = _container_names(network, endpoints)
     serving = [endpoint for endpoint in endpoints if endpoint.serving]
     virtual = tuple(packed(a) for a in service.virtual_ips)
     full = f"{service.name}.{network}"
@@ -70,8 +74,28 @@ def zone_part(
         services=service_names(service, serving),
         hosts={**hosts.hosts, **_stable_names(service, endpoints)},
         pointers={**own, **hosts.pointers},
+        host_names=_host_names(service, endpoints),
         ports=_named_ports(network, service, serving),
     )
+
+
+def _with_names_in_app(service: NetworkService, task: NetworkEndpoint) -> NetworkEndpoint:
+    """Add the host name with its domain, and the name that Compose gives to the container."""
+    numbered = f"{service.container_prefix}{task.slot}" if service.container_prefix else ""
+    more = tuple(name for name in (task.hostname, numbered) if name and name not in task.names)
+    return msgspec.structs.replace(task, names=(*task.names, *more)) if more else task
+
+
+def _host_names(
+    service: NetworkService, endpoints: Sequence[NetworkEndpoint]
+) -> dict[bytes, str]:
+    """Return the host names of an app's tasks; of two at one address, the live task's."""
+    named = (task for task in endpoints if service.app and messages.is_name(task.hostname))
+    return {
+        packed(address): task.hostname
+        for task in sorted(named, key=lambda task: (task.serving, task.starting))
+        for address in known_addresses(service, task)
+    }
 
 
 def _stable_names(
@@ -139,8 +163,10 @@ def _merge(network: str, parts: Sequence[ZonePart], subnets: Iterable[str]) -> Z
     hosts: dict[str, tuple[Addresses, Addresses]] = {}
     pointers: dict[bytes, str] = {}
     ports: dict[str, tuple[messages.SrvRecord, ...]] = {}
+    host_names: dict[bytes, str] = {}
     for part in parts:
         pointers.update(part.pointers)
+        host_names.update(part.host_names)
         ports.update(part.ports)
         for name, (serving, every) in part.hosts.items():
             if name in hosts:
@@ -155,6 +181,7 @@ def _merge(network: str, parts: Sequence[ZonePart], subnets: Iterable[str]) -> Z
         network=network.lower(),
         names=names,
         pointers=pointers,
+        host_names=host_names,
         ports=ports,
         subnets=_prefixes(subnets),
     )
