@@ -1576,6 +1576,9 @@ class NetworkService(_message.Message):
     IS_JOB_FIELD_NUMBER: _builtins.int
     IS_SINGLE_FIELD_NUMBER: _builtins.int
     CONTAINER_PREFIX_FIELD_NUMBER: _builtins.int
+    ADOPTS_VOLUMES_FIELD_NUMBER: _builtins.int
+    MEMBERS_FIELD_NUMBER: _builtins.int
+    HOSTNAME_FIELD_NUMBER: _builtins.int
     network_id: _builtins.str
     service_id: _builtins.str
     name: _builtins.str
@@ -1584,6 +1587,8 @@ class NetworkService(_message.Message):
     is_job: _builtins.bool
     is_single: _builtins.bool
     container_prefix: _builtins.str
+    adopts_volumes: _builtins.bool
+    hostname: _builtins.str
     @_builtins.property
     def aliases(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -1592,6 +1597,8 @@ class NetworkService(_message.Message):
     def ports(self) -> _containers.RepeatedCompositeFieldContainer[Global___PortConfig]: ...
     @_builtins.property
     def fixed_addresses(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def members(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     def __init__(
         self,
         *,
@@ -1607,10 +1614,13 @@ class NetworkService(_message.Message):
         is_job: _builtins.bool = ...,
         is_single: _builtins.bool = ...,
         container_prefix: _builtins.str = ...,
+        adopts_volumes: _builtins.bool = ...,
+        members: _abc.Iterable[_builtins.str] | None = ...,
+        hostname: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "is_job", b"is_job", "is_single", b"is_single", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["adopts_volumes", b"adopts_volumes", "aliases", b"aliases", "app", b"app", "container_prefix", b"container_prefix", "fixed_addresses", b"fixed_addresses", "holding", b"holding", "hostname", b"hostname", "is_job", b"is_job", "is_single", b"is_single", "members", b"members", "name", b"name", "network_id", b"network_id", "ports", b"ports", "service_id", b"service_id", "virtual_ips", b"virtual_ips"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -10,6 +10,7 @@ container. No existing kernel object is changed before `adopt`.
 """
 
 import asyncio
+import contextlib
 import functools
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -40,11 +41,13 @@ from agent.network.published_ports.userland_proxy import UserlandProxy
 from agent.network.reconciler import NetworkReconciler
 from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
+from shoal.model.ids import ServiceID
 from shoal.model.objects import TakenPort, TunnelKey
 
 _log = structlog.get_logger(__name__)
 _COMPARE_SECONDS = 30.0
 _DEBOUNCE_SECONDS = 0.2
+_ADOPTION_SECONDS = 5.0
 P = ParamSpec("P")
 T = TypeVar("T")
 
@@ -93,6 +96,7 @@ class HostNetwork:
         self._executor: ThreadPoolExecutor | None = None
         self._reconciler: NetworkReconciler | None = None
         self._network_names: Mapping[str, str] = {}
+        self._adopting: set[ServiceID] = set()
         self._networks_changed = asyncio.Event()  # replaced after each change
         self._published: frozenset[str] = frozenset()
         self._gateway_network: GatewayNetwork | None = None
@@ -107,6 +111,16 @@ class HostNetwork:
         """Wait until managers have assigned a cluster network, by id, to this host."""
         while network not in self._network_names:
             await self._networks_changed.wait()
+
+    async def wait_until_single(self, service: ServiceID) -> None:
+        """Wait briefly for managers to learn that a service's task has anonymous volumes.
+
+        They make the service stop-first, so the task must start with its virtual IP.
+        """
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_ADOPTION_SECONDS):
+                while service in self._adopting:
+                    await self._networks_changed.wait()
 
     def is_ingress_backend(self, endpoint: Endpoint) -> bool:
         """Whether this container is a backend of a service's published port."""
@@ -256,6 +270,7 @@ class HostNetwork:
     async def set_networks(self, networks: ClusterNetworks) -> None:
         """Apply the cluster networks that managers assign; returns when the kernel has them."""
         self._network_names = {key: network.name for key, network in networks.networks.items()}
+        self._adopting = {s.service_id for s in networks.services.values() if s.adopts_volumes}
         self._networks_changed.set()
         self._networks_changed = asyncio.Event()
         await self._call(self._require_started().set_networks, networks)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from manager.dispatcher.address_holders import distinct_endpoints
-from manager.dispatcher.task_identity import with_identity
+from manager.dispatcher.task_identity import TaskIdentities
 from manager.serving import (
     gets_requests,
     holds_requests,
@@ -415,12 +415,10 @@ def _services(
         service = view.service(identity)
         if service is not None:
             listed_for_tasks[identity] = service
+    identities = TaskIdentities(view, network)
     for service in (*named.values(), *listed_for_tasks.values()):
-        app = app_of(service.spec.labels)
-        if is_deployed_app(view, app):
-            yield with_identity(
-                view, service, network, network_service(service, network.id, app)
-            )
+        if is_deployed_app(view, app := app_of(service.spec.labels)):
+            yield identities.added_to(network_service(service, network.id, app), service)
         else:
             yield network_service(service, network.id)
 

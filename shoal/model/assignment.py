@@ -202,6 +202,9 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         holding: while no task serves, new TCP connections to the virtual IPs wait for one.
         is_single: it never runs two tasks at once, so its virtual IPs are its task's identity.
         container_prefix: with a slot appended, the name that Compose gives to a container.
+        adopts_volumes: it becomes single as soon as its task reports an anonymous volume.
+        members: while `holding`, the services that form a cluster with it, which are not held.
+        hostname: of a single task, unless it is a template; it resolves without a task too.
     """
 
     network_id: NetworkID
@@ -216,6 +219,9 @@ class NetworkService(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     is_job: bool = False
     is_single: bool = False
     container_prefix: str = ""
+    adopts_volumes: bool = False
+    members: tuple[str, ...] = ()
+    hostname: str = ""
 
     @property
     def key(self) -> str:

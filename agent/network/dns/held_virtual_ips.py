@@ -1,9 +1,9 @@
 """Decides which virtual IPs hold new TCP connections during a task replacement. Pure.
 
 This applies when a service's only task is being replaced. A container drops its SYN packets to
-such an address, so its kernel retransmits them until the new task serves. Jobs and starting
-tasks are not held: the new task may need them to become ready. All holds expire after
-`HOLD_SECONDS`.
+such an address, so its kernel retransmits them until the new task serves. Jobs, starting
+tasks and other members of its cluster are not held: the new task may need them to become
+ready. All holds expire after `HOLD_SECONDS`.
 """
 
 from collections.abc import Mapping
@@ -56,7 +56,8 @@ def _with_hold(
         if (client.node_id, client.network_id) != (networks.node_id, held.network_id):
             continue
         service = networks.services.get(f"{client.network_id}/{client.service_id}")
-        if client.starting or service is held or (service is not None and service.is_job):
+        is_needed = service is not None and (service.is_job or service.name in held.members)
+        if client.starting or service is held or is_needed:
             continue
         for address in client.addresses[:1]:
             task = tasks.get(address, TaskView())

@@ -104,6 +104,8 @@ def _stable_names(
     """Return a single task's names, except the task's own, which stays with its address."""
     is_serving = any(endpoint.serving for endpoint in endpoints)
     found: dict[str, tuple[Addresses, Addresses]] = {}
+    if service.hostname:
+        found[service.hostname.lower()] = ((), tuple(map(packed, service.virtual_ips)))
     for endpoint in endpoints if service.is_single else ():
         addresses = tuple(map(packed, known_addresses(service, endpoint)))
         for name in endpoint.names[1:]:

@@ -31,7 +31,7 @@ def backends(
             addresses=(address,),
             mac="",
             service_id=ServiceID(name),
-            serving=state in ("serving", "job"),
+            serving=state in ("serving", "job", "member"),
             starting=state == "starting",
         )
         for name, address, state in (("web", WEB, web), ("client", CLIENT, client))
@@ -44,6 +44,7 @@ def backends(
             app="shop",
             virtual_ips=(VIP,) if name == "web" else (),
             holding=holding and name == "web",
+            members=("shop_client", "shop_web") if client == "member" else (),
             is_job=name == "client" and client == "job",
         )
         for name in ("web", "client")
@@ -77,8 +78,8 @@ def test_hold_expires_after_30_seconds_and_resets_for_the_next_gap() -> None:
     assert backends(holds, 50) == HOLD
 
 
-@pytest.mark.parametrize("client", ["starting", "job"])
-def test_jobs_and_starting_tasks_reach_the_starting_task(client: str) -> None:
+@pytest.mark.parametrize("client", ["starting", "job", "member"])
+def test_jobs_members_and_starting_tasks_reach_the_starting_task(client: str) -> None:
     assert backends(HeldVirtualIps(), 0, client=client) == (WEB,)
 
 

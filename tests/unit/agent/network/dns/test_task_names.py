@@ -74,6 +74,10 @@ def test_names_of_a_single_task_resolve_to_the_virtual_ip(name: str) -> None:
     assert client.view.sources == {SECOND: VIP}
 
 
+def test_host_name_of_a_single_task_resolves_between_tasks() -> None:
+    assert Client(is_single=True, hostname="PG").resolve("pg") == [VIP]
+
+
 def test_single_task_that_is_not_reported_yet_is_a_source_but_not_listed() -> None:
     client = Client(task(FIRST, serving=False), is_single=True)
     assert (client.view.sources, client.resolve("tasks.db")) == ({FIRST: VIP}, [])
