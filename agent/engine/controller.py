@@ -137,6 +137,7 @@ class EngineController:
             self._check_exit(container)
             return
         await task_volumes.wait_for_adopted(self._engine, container)
+        await task_volumes.wait_until_recorded(self._engine, self._task, container)
         # Provide them again, because a reboot removes them.
         await self._secrets_and_configs.provide(self._task)
         await self._start_container(container)

@@ -117,7 +117,7 @@ class Engine:
         self._directories = Directories(settings.directory, settings.bundles, files)
         self._settings = settings
         self._images = images
-        self._networking = networking
+        self.networking = networking
         self._clock = clock
         self._stack = AsyncExitStack()
         self.runtime = runtime
@@ -170,7 +170,7 @@ class Engine:
         return ContainerQueries(
             registry=self.registry,
             images=self._images,
-            networking=self._networking,
+            networking=self.networking,
             networks=self.networks,
             links=self.network_endpoints.links,
             execs=self.execs,
@@ -183,7 +183,7 @@ class Engine:
         runtime, preparer, logs = self.runtime, self._preparer, self._log_forwarding
         return Lifecycle(
             runtime,
-            ContainerStarter(runtime, self._networking, preparer, self.network_endpoints, logs),
+            ContainerStarter(runtime, self.networking, preparer, self.network_endpoints, logs),
             BackgroundTasks(runtime, preparer, self.events, self._clock, self.watches, logs),
             self._remover,
             self.events,
@@ -243,7 +243,7 @@ class Engine:
         await asyncio.to_thread(self._preparer.prepared_mounts.unmount_orphans, known)
         await asyncio.to_thread(monitor_files.restore, directory, known)
         endpoints = [c.record.endpoint for c in self.registry if c.record.endpoint is not None]
-        await self._networking.adopt(endpoints)
+        await self.networking.adopt(endpoints)
         await self.network_endpoints.update_dns()
         slots = asyncio.Semaphore(_ADOPTED_AT_ONCE)
 

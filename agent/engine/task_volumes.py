@@ -69,6 +69,12 @@ async def wait_for_adopted(engine: Engine, container: Container) -> None:
                     await other.next_change()
 
 
+async def wait_until_recorded(engine: Engine, task: AssignedTask, container: Container) -> None:
+    """Let the managers record a first task's anonymous volumes, which decide its address."""
+    if task.networks and not container.state.running and _anonymous(engine, container):
+        await engine.networking.wait_until_single(task.service_id)
+
+
 def of_tasks(engine: Engine) -> Iterator[TaskVolumes]:
     """Yield the anonymous volumes of the apps' live tasks."""
     claimants = {claim.service for claim in engine.volumes.assigned.claimed if claim.adopted_at}
