@@ -1,0 +1,67 @@
+"""A single task keeps its connections while its host changes between versions."""
+
+import os
+import socket
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.cluster import Cluster, build_images, eventually, pid_of
+from tests.e2e.test_names_of_apps import APP, App
+from tests.integration.network.lab import inside
+from tests.upgrade.versions import TODAY, Version
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]
+
+
+@pytest.fixture
+def host(third: Version) -> Iterator[Cluster]:
+    build_images()
+    found = Cluster(f"s{os.getpid() % 100000}")
+    found.shoal = (str(third.shoal),)
+    try:
+        found.up(1, 0)
+        found.load("busybox-latest")
+        yield found
+    finally:
+        found.sandbox("down")
+
+
+def test_connections_survive_upgrade_and_downgrade(
+    host: Cluster, third: Version, tmp_path: Path
+) -> None:
+    def in_namespace(service: str) -> socket.socket:
+        made = inside(f"/proc/{pid_of(host, 'm1', f'{APP}_{service}')}/ns/net", socket.socket)
+        made.settimeout(5)
+        return made
+
+    def restart_with(version: Version) -> None:
+        before = host.containers()
+        with in_namespace("web") as listener, in_namespace("db") as client:
+            listener.bind(("0.0.0.0", 0))
+            listener.listen()
+            client.connect((app.address("web"), listener.getsockname()[1]))
+            with listener.accept()[0] as server:
+                host.sandbox("stop", "m1")
+                host.shoal = (str(version.shoal),)
+                host.sandbox("start", "m1")
+                is_new = version is TODAY
+                eventually(
+                    partial(app.source, "m1"), lambda seen: seen and (seen == address) == is_new
+                )
+                server.sendall(b"ping")
+                client.sendall(client.recv(4))
+                assert server.recv(4) == b"ping"
+        assert app.web("wget -qO- db") == "pg-1"
+        assert host.containers() == before
+
+    app = App(host, tmp_path)
+    app.deploy("node.role == manager")
+    address = app.address("db")
+    restart_with(TODAY)
+    host.docker("m1", "service", "update", "--force", "-q", f"{APP}_db")
+    app.check("m1", address)
+    restart_with(third)
+    restart_with(TODAY)
