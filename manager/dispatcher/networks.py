@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 import msgspec
 
 from manager.dispatcher.address_holders import distinct_endpoints
-from manager.dispatcher.task_identity import TaskIdentities
+from manager.dispatcher.task_identity import GroupsByApp, TaskIdentities
 from manager.serving import (
     gets_requests,
     holds_requests,
@@ -79,6 +79,8 @@ class NetworkAssignments:
         self._built: dict[NetworkID, dict[str, _BuiltEndpoint]] = {}
         self._stale: dict[NetworkID, dict[TaskID, None] | None] = {}
         """The changed tasks of each network; None if it needs a full rebuild."""
+        self._groups: dict[NetworkID, GroupsByApp] = {}
+        """Kept for as long as a service of the network holds connections."""
         self._failed: set[NetworkID] = set()
         self.failures: list[Failure] = []
 
@@ -101,6 +103,7 @@ class NetworkAssignments:
             self._assignments.pop(obj.id, None)
             self._built.pop(obj.id, None)
             self._stale.pop(obj.id, None)
+            self._groups.pop(obj.id, None)
         return frozenset(affected)
 
     def _mark_stale(self, network: NetworkID, task: TaskID | None) -> None:
@@ -191,6 +194,10 @@ class NetworkAssignments:
             if built_endpoint is not None:
                 built[task.id] = built_endpoint
         self._built[identity] = built
+        groups = self._groups.pop(identity, {})
+        services = list(_services(view, network, built.values(), groups))
+        if any(service.holding for service in services):
+            self._groups[identity] = groups
         return NetworkAssignment(
             network=assigned_network(network, is_on_mesh=has_mesh(view)),
             endpoints=distinct_endpoints(
@@ -200,7 +207,7 @@ class NetworkAssignments:
                 service.key: _reuse_if_equal(
                     before.services.get(service.key) if before is not None else None, service
                 )
-                for service in _services(view, network, built.values())
+                for service in services
             },
         )
 
@@ -403,7 +410,7 @@ def _network_endpoint(
 
 
 def _services(
-    view: View, network: Network, built: Iterable[_BuiltEndpoint]
+    view: View, network: Network, built: Iterable[_BuiltEndpoint], groups: GroupsByApp
 ) -> Iterable[NetworkService]:
     """Yield the services on the network, and those that left but have tasks there."""
     named = {service.id: service for service in view.services_on_network(network.id)}
@@ -415,7 +422,7 @@ def _services(
         service = view.service(identity)
         if service is not None:
             listed_for_tasks[identity] = service
-    identities = TaskIdentities(view, network)
+    identities = TaskIdentities(view, network, groups)
     for service in (*named.values(), *listed_for_tasks.values()):
         if is_deployed_app(view, app := app_of(service.spec.labels)):
             yield identities.added_to(network_service(service, network.id, app), service)

@@ -11,14 +11,19 @@ from shoal.model.defaults import Mode, mode_of, replicas_of, update_rule
 from shoal.model.objects import Network, Service
 from shoal.model.states import UpdateOrder
 
+GroupsByApp = dict[str, tuple[MemberGroup, ...]]
+
 
 class TaskIdentities:
-    """Adds what the services of `shoal deploy` on one network have beyond those of Swarm."""
+    """Adds what the services of `shoal deploy` on one network have beyond those of Swarm.
 
-    def __init__(self, view: View, network: Network) -> None:
+    `groups` caches the member groups by app, because finding them scans all its settings.
+    """
+
+    def __init__(self, view: View, network: Network, groups: GroupsByApp) -> None:
         self._view = view
         self._is_overlay = network.spec.driver == "overlay"
-        self._groups: dict[str, tuple[MemberGroup, ...]] = {}
+        self._groups = groups
 
     def added_to(self, listed: NetworkService, service: Service) -> NetworkService:
         """Return the service's entry with its tasks' identity.
