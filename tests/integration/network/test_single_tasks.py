@@ -61,9 +61,13 @@ class App(Managers):
                 is_single=True,
             )
 
-    async def start(self, task: str, host: str, number: int, slot: int = 1) -> Endpoint:
+    async def start(
+        self, task: str, host: str, number: int, slot: int = 1, *, is_serving: bool = True
+    ) -> Endpoint:
         self.place(task, "red", host, number)
-        await self.set_task(task, service_id=task.partition(".")[0], slot=slot, serving=True)
+        await self.set_task(
+            task, service_id=task.partition(".")[0], slot=slot, serving=is_serving
+        )
         attachments = [self.attachment(task, "red"), Attachment(network="mesh")]
         return await self._hosts[host].attach(task, attachments)
 
@@ -151,6 +155,20 @@ async def test_datagram_to_a_closed_port_is_refused(app: App) -> None:
         client.send(b"anyone?")
         with pytest.raises(ConnectionRefusedError):
             client.recv(16)
+
+
+async def test_connection_is_refused_without_a_task_and_held_during_an_update(app: App) -> None:
+    web = await app.start("web.1", "a", 11)
+    with pytest.raises(ConnectionRefusedError):
+        await source_seen(web, DB)
+    await app.set_service("db", holding=True)
+    async with asyncio.TaskGroup() as group:
+        held = group.create_task(ask(web.netns_path, DB, 80, within=20))
+        db = await app.start("db.1", "b", 10, is_serving=False)
+        async with serving(db.netns_path, "db"):
+            assert not held.done()
+            await app.set_task("db.1", serving=True)
+            assert await held == ("db", WEB)
 
 
 async def test_scaled_service_balances_its_address_and_keeps_connections(app: App) -> None:
