@@ -70,7 +70,11 @@ _MARIADB = r"""
         root=$(setting MARIADB_ROOT_PASSWORD) health=$(head -c 12 /dev/urandom | md5sum)
         [ -z "$MARIADB_RANDOM_ROOT_PASSWORD" ] || root=$(head -c 12 /dev/urandom | md5sum)
         printf '[client]\nuser=healthcheck\npassword=%.20s\n' "$health" >$data/.health.cnf
-        mariadb -uroot -e "CREATE DATABASE $MARIADB_DATABASE;
+        mariadb -uroot -e "CREATE DATABASE $MARIADB_DATABASE"
+        for file in /docker-entrypoint-initdb.d/*.sql; do
+            [ ! -f "$file" ] || mariadb -uroot "$MARIADB_DATABASE" <"$file"
+        done
+        mariadb -uroot -e "
             CREATE USER healthcheck@localhost IDENTIFIED BY '$(printf %.20s "$health")';
             CREATE USER $MARIADB_USER IDENTIFIED BY '$(setting MARIADB_PASSWORD)';
             GRANT ALL ON $MARIADB_DATABASE.* TO $MARIADB_USER;
@@ -80,6 +84,10 @@ _MARIADB = r"""
         wait
     fi
     exec "$@"
+"""
+_MARIADB_HEALTH_CHECK = """#!/bin/sh -e
+busybox nc 127.0.0.1 3306 </dev/null >/dev/null
+exec mariadb --defaults-extra-file=/var/lib/mysql/.health.cnf -e 'SELECT 1'
 """
 _MYSQL = r"""
     data=/var/lib/mysql
@@ -132,7 +140,8 @@ def import_postgres(cluster: Cluster, host: str) -> None:
 
 def import_mariadb(cluster: Cluster, host: str) -> None:
     changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
-    import_image(cluster, host, MARIADB, debian_archive(_OTHER_PACKAGES), _MARIADB, changes)
+    root, scripts = debian_archive(_OTHER_PACKAGES), {"healthcheck.sh": _MARIADB_HEALTH_CHECK}
+    import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
 
 
 def import_redis(cluster: Cluster, host: str) -> None:
@@ -177,17 +186,19 @@ def import_image(
     root: Path,
     entrypoint: str,
     changes: tuple[str, ...],
+    scripts: dict[str, str] | None = None,
 ) -> None:
-    """Import an archive with an entrypoint, unless the host has it."""
+    """Import an archive with an entrypoint and other scripts, unless the host has it."""
     if cluster.docker(host, "images", "-q", name):
         return
     with tempfile.NamedTemporaryFile(dir=root.parent) as file:
         shutil.copyfile(root, file.name)
         with tarfile.open(file.name, "a") as archive:
-            script = (_BEGINNING + dedent(entrypoint)).encode()
-            member = tarfile.TarInfo("usr/bin/entrypoint")
-            member.size, member.mode = len(script), 0o755
-            archive.addfile(member, io.BytesIO(script))
+            texts = {"entrypoint": _BEGINNING + dedent(entrypoint), **(scripts or {})}
+            for script, text in texts.items():
+                member = tarfile.TarInfo(f"usr/bin/{script}")
+                member.size, member.mode = len(text.encode()), 0o755
+                archive.addfile(member, io.BytesIO(text.encode()))
         flags = [f"--change={change}" for change in ('ENTRYPOINT ["entrypoint"]', *changes)]
         docker = ("docker", "-H", cluster.hosts[host]["docker_host"])
         subprocess.run([*docker, "import", *flags, file.name, name], check=True, timeout=600)

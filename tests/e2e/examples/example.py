@@ -6,7 +6,7 @@ import shlex
 import shutil
 import subprocess
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -22,6 +22,8 @@ MARKS = [
 ]
 PATIENCE = 180
 """Seconds for a program to start on a busy machine."""
+Importer = Callable[[Cluster, str], None]
+"""A function of `database_images`."""
 _ADVISED_MOVE = re.compile(r"shoal (volume move .*? --to) (\w+)")
 
 
@@ -105,7 +107,7 @@ class Example:
         assert self.cluster.containers() == containers
 
     def drain(self, node: str, to: str = "") -> None:
-        """Move volumes as the drain's forecast advises, then drain the node until it is empty."""
+        """Move volumes as the drain's forecast advises, then drain the node."""
         to = to or next(other for other in reversed(self.nodes) if other != node)
         followed: set[str] = set()
         while advice := _ADVISED_MOVE.search(self.shoal("node", "drain", "--dry-run", node)):
@@ -152,7 +154,7 @@ class Example:
 
 @contextmanager
 def example_on_sandbox(
-    name: str, images: Iterable[OfficialImage], directory: Path, *, managers: int = 1
+    name: str, images: Iterable[OfficialImage | Importer], directory: Path, *, managers: int = 1
 ) -> Iterator[Example]:
     """Copy an example into `directory`, and start three nodes. They get the images from m1."""
     cluster = Cluster(f"x{os.getpid() % 100000}")
@@ -160,7 +162,7 @@ def example_on_sandbox(
     try:
         cluster.up(managers, 3 - managers)
         for image in images:
-            image.import_on(cluster, "m1")
+            (image.import_on if isinstance(image, OfficialImage) else image)(cluster, "m1")
         try:
             yield example
         except Exception:

@@ -51,7 +51,7 @@ class OfficialImage:
             subprocess.run(command, check=True, timeout=600, stdout=subprocess.DEVNULL)
 
     def _add_to(self, archive: tarfile.TarFile) -> None:
-        for path, owner in self.directories.items():
+        for path, owner in {"/run": 0, **self.directories}.items():
             member = tarfile.TarInfo(path.lstrip("/"))
             member.type, member.mode, member.uid, member.gid = (
                 tarfile.DIRTYPE,
