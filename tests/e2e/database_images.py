@@ -123,6 +123,7 @@ _MONGODB = r"""
 """
 _REDIS = """
     OWN=/data own_and_drop_root "$@"
+    [ "$1" != redis-server ] || set -- "$@" --protected-mode no
     exec "$@"
 """
 

@@ -148,7 +148,7 @@ class Example:
         )
 
     def print_state(self) -> None:
-        for words in (("ps", self.name), ("logs", "--all", "--tail=30", self.name)):
+        for words in (("ps", self.name), ("logs", "--all", "--tail=12", self.name)):
             print(self.run(*self.cluster.shoal, *words).stdout)
 
 
@@ -169,4 +169,4 @@ def example_on_sandbox(
             example.print_state()
             raise
     finally:
-        cluster.sandbox("down")
+        cluster.sandbox("down", seconds=600)
