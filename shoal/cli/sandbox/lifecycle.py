@@ -271,6 +271,10 @@ class Lifecycle:
         with ThreadPoolExecutor(max_workers=4) as pool:
             for cut in [pool.submit(self._cut_power, plan, host) for host in plan.hosts]:
                 cut.result()
+        mounts.detach_below(plan.directory)
+        for host in plan.hosts:  # this can take minutes, so other sandboxes must not wait
+            if host.directory.exists():
+                shutil.rmtree(host.directory)
         with machine_lock():
             self._remove_shared(plan)
 

@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 
+from shoal.cli.sandbox import lifecycle
+from shoal.cli.sandbox.registry import Registry, machine_lock
 from tests.e2e.mesh_network import ip
 
 pytestmark = [
@@ -104,6 +106,22 @@ def sandbox(directory: Path) -> Iterator[Sandbox]:
     finally:
         made.run("down")
         assert traces(made) == []
+
+
+def test_down_deletes_the_hosts_data_before_it_blocks_other_sandboxes(
+    sandbox: Sandbox, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    sandbox.run("up", "--managers", "1", "--workers", "0", "--bare")
+    had_data = []
+
+    def watched_lock():
+        had_data.append((sandbox.base / sandbox.name / "m1").exists())
+        return machine_lock()
+
+    monkeypatch.setattr(lifecycle, "machine_lock", watched_lock)
+    lifecycle.Lifecycle(Registry(sandbox.base), print).down(sandbox.name)
+
+    assert had_data == [False]
 
 
 def test_up_is_idempotent_and_exec_runs_inside_the_host(sandbox: Sandbox) -> None:
