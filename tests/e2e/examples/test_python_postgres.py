@@ -58,16 +58,18 @@ class Notes(Scenario):
 
     def update(self) -> None:
         """No request fails meanwhile, and the worker gets the new code and the new column."""
-        edit = partial(self.example.edit, "app/notes.py")
-        edit('"Notes\\n"', '"All notes\\n"')
-        edit("words int)", "words int); ALTER TABLE notes ADD IF NOT EXISTS counted date")
-        edit("SET words = %s", "SET counted = now(), words = 100 + %s")
+        edit = self.example.edit
+        edit("app/notes.py", '"Notes\\n"', '"All notes\\n"')
+        edit("app/notes.py", "int)", "int); ALTER TABLE notes ADD IF NOT EXISTS counted date")
+        edit("app/jobs.py", "SET words = %s", "SET counted = now(), words = 100 + %s")
         nodes = itertools.cycle(self.example.nodes)
         with ThreadPoolExecutor() as threads:
             deploy = threads.submit(self.example.shoal, "deploy")
             while not deploy.done():
                 self.add_value(next(nodes))
-                time.sleep(0.5)
+                for _ in range(16):
+                    http(self.url(next(nodes)))
+                    time.sleep(0.2)
         deploy.result()
         assert http(self.url("m1", "/")) == "All notes\n"
         self.write("m1", "after the update")

@@ -1,20 +1,13 @@
 import os
-from contextlib import closing
 
-import psycopg2
+from database import sql
 from flask import Flask, request
+from jobs import count_words
 from redis import Redis
 from rq import Queue, Retry
 
 app = Flask(__name__)
 queue = Queue(connection=Redis.from_url(os.environ["REDIS_URL"]))
-
-
-def sql(statement, *values):
-    # The variables PGHOST, PGUSER and PGPASSWORD say where to connect.
-    with closing(psycopg2.connect(connect_timeout=5)) as db, db, db.cursor() as cursor:
-        cursor.execute(statement, values)
-        return cursor.fetchall() if cursor.description else []
 
 
 @app.cli.command()
@@ -38,8 +31,3 @@ def add_note():
     [(note,)] = sql("INSERT INTO notes (text) VALUES (%s) RETURNING id", request.form["text"])
     queue.enqueue(count_words, note, retry=Retry(max=3))
     return {"id": note}, 201
-
-
-def count_words(note):
-    [(text,)] = sql("SELECT text FROM notes WHERE id = %s", note)
-    sql("UPDATE notes SET words = %s WHERE id = %s", len(text.split()), note)
