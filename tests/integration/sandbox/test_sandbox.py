@@ -266,6 +266,9 @@ def isolated(directory: Path) -> Iterator[Sandbox]:
             cleanup.callback(subprocess.run, ["ip", "netns", "delete", netns], check=True)
         ip(machine, f"link add out up type veth peer name in netns {outside}")
         ip(machine, "address add 192.0.2.2/24 dev out", "route add default via 192.0.2.1")
+        # Other sandboxes are invisible here, but one with the same subnet would share its
+        # containers' cgroups with this one, and lose them at `down`.
+        ip(machine, "route add blackhole 10.77.0.0/17")
         addresses = ("192.0.2.1", *PRIVATE_ADDRESSES)
         ip(outside, "link set in up", *(f"address add {a}/24 dev in" for a in addresses))
         cleanup.callback(made.run, "down")
@@ -275,6 +278,7 @@ def isolated(directory: Path) -> Iterator[Sandbox]:
 def test_uplink_does_not_forward_to_home_or_mesh_addresses(isolated: Sandbox) -> None:
     up = ("up", "--bare", "--uplink", "--managers=1")
     isolated.run(*up, "--workers=0")
+    assert isolated.hosts()["m1"]["address"].startswith("10.77.128.")
     assert all(isolated.reaches("m1", address) for address in PRIVATE_ADDRESSES)
     isolated.run("down")
 
