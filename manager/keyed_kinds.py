@@ -35,6 +35,7 @@ from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion
@@ -128,6 +129,7 @@ KINDS = (
     Kind(VersionSources, Owner.APP, Lifetime.HISTORY, is_numbered=True),
     Kind(AppLedger, Owner.APP, Lifetime.HISTORY),
     Kind(AddressPlan, Owner.APP, Lifetime.HISTORY),
+    Kind(PortAddresses, Owner.APP, Lifetime.HISTORY),
     Kind(AppEdits, Owner.APP, Lifetime.HISTORY),
     Kind(AppOrigin, Owner.APP, Lifetime.HISTORY),
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),

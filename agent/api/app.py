@@ -12,6 +12,7 @@ from agent.api.container_files import ArchiveHandlers
 from agent.api.containers import ContainerHandlers
 from agent.api.events import EventHandlers
 from agent.api.hidden_files import HiddenFileHandlers
+from agent.api.host_addresses import HostAddressHandlers
 from agent.api.host_paths import HostPathHandlers
 from agent.api.host_usage import HealthTrialHandlers
 from agent.api.images import name_checks
@@ -80,6 +81,7 @@ def build(
         PluginHandlers(engine.managed_plugins),
         HealthTrialHandlers(engine),
         HiddenFileHandlers(engine, images),
+        HostAddressHandlers(),
         HostPathHandlers(engine.plugins),
         StartCheckHandlers(engine.plugins),
         CanaryProbeHandlers(engine),

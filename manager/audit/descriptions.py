@@ -31,6 +31,7 @@ from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
@@ -95,6 +96,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
             case (
                 Task()
                 | AppPlacement()
+                | PortAddresses()
                 | ServiceVersion()
                 | DeployerImages()
                 | OneOff()

@@ -365,6 +365,7 @@ DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=Tru
 
 # From a manager to an agent
 HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
+HOST_ADDRESSES = Route("GET", "/shoal/host-addresses", ADMIN)
 # GETs the URL of a service from the sides of its canary; answers the statuses by side
 CANARY_PROBE = Route("GET", "/shoal/canary-probe", ADMIN, stream=True)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
