@@ -11,6 +11,7 @@ from pathlib import Path
 
 from manager import backup_controllers
 from manager.agents import agent_http
+from manager.apps.plan.address_survey import AddressFinder, affects_addresses
 from manager.apps.rollout.controller import Rollouts
 from manager.audit import stored_log
 from manager.audit.elections import note_election
@@ -318,6 +319,16 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(IngressSettings, Certificate),
         needed_if=_has_ingress_settings,
         imports=("manager.ingress.certificates.renewal_info",),
+    ),
+    Controller(
+        "port addresses",
+        Scope.LEADER,
+        lambda m, c: (
+            AddressFinder(m.memory, c.commit, partial(agent_http.get, m.env.agents)).reconcile
+        ),
+        woken_by=(Node, Service, Task),
+        only_if=affects_addresses,
+        batch_seconds=0.5,
     ),
     Controller(
         "exposed ports",

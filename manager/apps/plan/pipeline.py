@@ -25,10 +25,12 @@ from manager.apps.intents.kinds import (
     Scale,
 )
 from manager.apps.intents.transitions import next_state, specs_to_configure, storing_settings
+from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.ingress_ports import check_ingress_ports
 from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
+from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner
 from manager.apps.plan.privileges import (
     check_borders,
@@ -172,5 +174,9 @@ class Pipeline:
             return plan
         paths = () if caller_is_limited() else paths_to_survey(copy, target, plan)
         survey = await survey_paths(copy, self._ask_agent, paths)
+        wanted = addresses_to_survey(copy, target, plan)
+        addresses = await survey_addresses(copy, self._ask_agent, wanted)
         me, now = self._operations.me, self._clock.now()
-        return await asyncio.to_thread(with_placement, copy, target, plan, survey, me, now)
+        return await asyncio.to_thread(
+            with_placement, copy, target, plan, survey, me, now, addresses=addresses
+        )

@@ -6,6 +6,7 @@ from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
@@ -17,7 +18,7 @@ from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 _OWN = (ReplicatedVolume, VolumeRequest, DiscardedCopy)
 _KINDS = (
     *(*_OWN, NodeReplication, NodeVolumes, VolumeClaim, VolumeHold),
-    *(Cluster, Node, Service, Task, AppPlacement),
+    *(Cluster, Node, Service, Task, AppPlacement, PortAddresses),
 )
 
 

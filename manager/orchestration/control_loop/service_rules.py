@@ -9,6 +9,7 @@ from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
 from manager.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
 from shoal.model.objects import (
     Cluster,
@@ -150,6 +151,7 @@ def changed_node(event: Event, view: View) -> Iterable[str]:
     OutdatedCopy,
     AnonymousVolumes,
     AppPlacement,
+    PortAddresses,
     ReplicatedVolume,
     DiscardedCopy,
     NodeReplication,

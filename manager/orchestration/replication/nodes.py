@@ -6,6 +6,7 @@ from manager.orchestration.scheduler import filters
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.pipeline import refusal
+from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
 from manager.orchestration.scheduler.volume_claims import is_abandoned, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import replication_of
@@ -126,8 +127,10 @@ def why_excluded(view: View, node: Node, specs: Iterable[ServiceSpec]) -> str:
 
 
 def why_not_primary(view: View, node: Node, specs: Sequence[ServiceSpec]) -> str:
-    """Like `why_excluded`, but also considers the services' data that is not replicated."""
+    """Like `why_excluded`, but also considers the services' addresses and other data."""
     for spec in specs:
+        if address := missing_addresses(view, spec).get(node.id):
+            return f"service {spec.name} publishes a port on {address}, which the node lacks"
         for rule in pins_of(view, spec):
             if pinned_node(view, spec, rule) != node.id:
                 return f"service {spec.name} needs the host path {rule.path} of another node"

@@ -2,7 +2,9 @@
 
 Priority: pinned host paths, the task's volumes, its group of co-located services, then its
 other host paths. A task leaves its group's node if that is down, drained or excluded, unless it
-shares data with another service in the group. The member of a cluster then avoids the others.
+shares data with another service in the group. The IP addresses of its ports come before its
+group, and the node that a single replica with ports has had comes after its paths. The member
+of a cluster then avoids the others.
 """
 
 from collections import Counter, defaultdict
@@ -10,6 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from manager.member_groups import groups_of_app
+from manager.orchestration.scheduler import port_nodes
 from manager.orchestration.scheduler.filters import Demand
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import (
@@ -34,6 +37,7 @@ from shoal.model.objects import Node, Task
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
+from shoal.model.volumes.local_volumes import local_volumes
 
 FOR_SIDECARS = "with its sidecars, "
 """Prefixes the reason for rejecting a node on which an owner's sidecars cannot run."""
@@ -47,10 +51,13 @@ class Choice(NamedTuple):
     wait: str = ""
     only: frozenset[NodeID] | None = None
     lacking: Mapping[NodeID, str] = {}
+    missing_addresses: Mapping[NodeID, str] = {}
 
     def filter(self, demand: Demand, node: Node, load: Load) -> str | None:
         """Scheduler filter: return why this choice excludes a node, or None."""
         del demand, load
+        if (address := self.missing_addresses.get(node.id)) is not None:
+            return f"node does not have the IP address {address}"
         if (path := self.lacking.get(node.id)) is not None:
             return f"host path {path} was missing or empty at the last deploy"
         if self.only is not None and node.id not in self.only:
@@ -71,6 +78,8 @@ class AppNodes:
         self._assigned[task.service_spec.name].add(node)
 
     def has_rules(self, task: Task) -> bool:
+        if port_nodes.has_port_rules(self._view, task.service_spec):
+            return True
         rules = path_rules(self._view, task.service_spec)
         return any(rule.nodes or rule.lacking for rule in rules) or bool(self._group(task))
 
@@ -86,6 +95,34 @@ class AppNodes:
         `volumes` are the nodes with the task's volumes, or None if it has none yet. The task
         leaves an `avoided` node only if its group merely prefers that node.
         """
+        view, spec = self._view, task.service_spec
+        if not port_nodes.has_port_rules(view, spec):
+            return self._choose(task, refused, volumes, avoided)
+        is_new = volumes is None and bool(local_volumes(spec))
+        missing = port_nodes.missing_addresses(view, spec, creates_volumes=is_new)
+        awaited: dict[NodeID, Task] = {}
+
+        def lasting_refusal(node: NodeID) -> str:
+            why = refused(node)
+            if node in missing:
+                return why or f"node does not have the IP address {missing[node]}"
+            if old := port_nodes.task_in_the_way(view, task, node, why):
+                awaited[node] = old
+            return "" if old else why
+
+        choice = self._choose(task, lasting_refusal, volumes, avoided)
+        if choice.only and choice.only <= awaited.keys():
+            old = awaited[min(choice.only)]
+            return Choice(wait=f"waits for task {old.id} to stop, to keep its ports' node")
+        return choice._replace(missing_addresses=missing)
+
+    def _choose(
+        self,
+        task: Task,
+        refused: Refused,
+        volumes: frozenset[NodeID] | None,
+        avoided: Collection[NodeID],
+    ) -> Choice:
         spec, rules = current_spec(self._view, task), path_rules(self._view, task.service_spec)
         pins = defaultdict[NodeID, list[PathRule]](list)
         for rule in rules:
@@ -96,7 +133,9 @@ class AppNodes:
                 return Choice(wait=why_pinned(self._view, spec, pinned, why))
             return Choice(only=frozenset({node}))
         lacking = {node: rule.path for rule in rules for node in rule.lacking}
-        preferences: list[Iterable[NodeID]] = []
+        preferences: list[Iterable[NodeID]] = [
+            *port_nodes.address_preferences(self._view, task.service_spec)
+        ]
         if (group := self._group(task)) is not None:
             members = self._member_nodes(group)
             home = group.node_id
@@ -113,6 +152,7 @@ class AppNodes:
             skipped = avoided if group.is_preference else ()
             preferences += [{home}.difference(skipped), members.difference(skipped)]
         preferences += [rule.nodes for rule in rules if rule.use is not PathUse.PINNED]
+        preferences.append(port_nodes.former_node(self._view, task).difference(avoided))
         only = None
         for nodes in preferences:
             able = frozenset(

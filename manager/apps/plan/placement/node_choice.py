@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable
 from manager.apps.plan.placement.groups import Candidate, Reason
 from manager.apps.plan.placement.room import Room
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.scheduler.port_nodes import is_single_with_ports
 from manager.view import View
 from shoal.model.apps.member_groups import stem
 from shoal.model.apps.placement import AppPlacement, PathUse
@@ -66,7 +67,8 @@ class NodeChoice:
         records = (self._record.group_of(m.name) for m in group.members if self._record)
         stored = [record for record in records if record is not None and record.is_settled]
         earlier = Counter(record.node_id for record in stored)
-        if group.reasons or group.member_groups:
+        has_ports = any(is_single_with_ports(member.spec) for member in group.members)
+        if group.reasons or group.member_groups or has_ports:
             earlier.update(node for member in group.members for node in member.running)
         if Reason.LOOPBACK in group.reasons:
             group.left = next((r.left for r in stored if r.left in group.required), None)

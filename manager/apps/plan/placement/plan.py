@@ -13,6 +13,7 @@ from manager.apps.plan.placement.node_choice import NodeChoice
 from manager.apps.plan.placement.notices import group_notices
 from manager.apps.plan.placement.path_needs import PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import PathOutcome, node_names
+from manager.apps.plan.placement.port_needs import PortNeeds
 from manager.apps.plan.placement.room import Room
 from manager.apps.plan.planner import Action, DeployPlan
 from manager.apps.render.target import Target
@@ -21,12 +22,12 @@ from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.host_paths import PathSurvey
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
+from shoal.model.apps.port_addresses import AddressSurvey
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.host_paths import api_sockets, host_paths
 from shoal.model.ids import NodeID
-from shoal.model.volumes.data_mounts import is_data_path
 
 _KEPT_PINS = 200
 """Maximum number of node pins remembered for paths the app no longer mounts."""
@@ -54,14 +55,18 @@ def with_placement(
     survey: PathSurvey,
     me: NodeID,
     now: datetime,
+    *,
+    addresses: AddressSurvey,
 ) -> DeployPlan:
     """Add the app's node placement to a plan; unsurveyed paths keep their rules.
 
     Raises:
-        InvalidArgument: a changed service could not start with its host paths.
+        InvalidArgument: a changed service could not start with its host paths or ports.
     """
     app, room = target.app.name, Room(view, plan.services)
     members, groups = with_groups(view, target, members_of(view, target, plan.services))
+    ports = PortNeeds(view, target, members, survey, addresses)
+    plan, members = ports.added_to(plan), ports.members
     needs = path_needs(view, members, survey)
     grouping = Grouping(view, members, needs, room)
     nodes = NodeChoice(view, app, me, room).choose(dict.fromkeys(grouping.by_service.values()))
@@ -82,7 +87,6 @@ def with_placement(
             continue
         rule = rules[member.name][need.path] = outcome.rule
         is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
-        is_new &= bool(is_data_path(need.path) or rule.nodes or rule.lacking or need.creatable)
         paths.append(PathLine(short_name(member.spec), need.path, outcome.line, is_new))
     if refusals:
         raise InvalidArgument.listing(refusals)
@@ -103,7 +107,7 @@ def with_placement(
     )
     return replace(
         plan,
-        placement_changes=changes,
+        placement_changes=(*plan.placement_changes, *changes),
         version_changes=(*plan.version_changes, *changes),
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),

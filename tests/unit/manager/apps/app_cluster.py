@@ -194,6 +194,8 @@ class AppCluster:
     ) -> tuple[int, bytes]:
         if path.startswith("/shoal/host-paths"):
             return self.node_files.answer(node, path)
+        if path.startswith("/shoal/host-addresses"):
+            return self.node_files.answer_addresses(node, path)
         if path == "/version":
             return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
         if self.release is None or not path.startswith("/distribution/"):

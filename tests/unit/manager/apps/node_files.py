@@ -1,4 +1,4 @@
-"""Simulated node file systems, for reporting and creating bind mount sources."""
+"""Simulated node file systems and IP addresses, for bind mount sources and ports."""
 
 from collections import defaultdict
 from urllib.parse import parse_qs, urlsplit
@@ -7,6 +7,7 @@ from manager.dispatcher.host_binds import with_host_binds
 from manager.store.codec import encode
 from manager.view import View
 from shoal.model.api.host_paths import PathKind, PathState
+from shoal.model.apps.port_addresses import AddressState, node_addresses
 from shoal.model.assignment import AssignedTask
 from shoal.model.errors import Unavailable
 from shoal.model.host_paths import API_SOCKETS, bind_source
@@ -26,6 +27,7 @@ class NodeFiles:
         self.silent: set[str] = set()
         self.old: set[str] = set()
         self.requests = 0
+        self.addresses = defaultdict[str, dict[str, AddressState]](dict)
 
     def put(self, path: str, *hosts: str, kind: PathKind = PathKind.DIRECTORY) -> None:
         for host in hosts:
@@ -36,13 +38,19 @@ class NodeFiles:
 
     def answer(self, node: NodeID, target: str) -> tuple[int, bytes]:
         self.requests += 1
+        return self._answer(node, target, "path", self.states, _MISSING)
+
+    def answer_addresses(self, node: NodeID, target: str) -> tuple[int, bytes]:
+        return self._answer(node, target, "address", self.addresses, AddressState.MISSING)
+
+    def _answer(self, node, target, parameter, states, missing) -> tuple[int, bytes]:
         host = self._hostname(node)
         if host in self.silent:
             raise Unavailable(f"node {node} does not answer")
         if host in self.old:
             return 404, encode({"message": "page not found"})
-        paths = parse_qs(urlsplit(target).query)["path"]
-        return 200, encode({path: self.states[host].get(path, _MISSING) for path in paths})
+        names = parse_qs(urlsplit(target).query)[parameter]
+        return 200, encode({name: states[host].get(name, missing) for name in names})
 
     def provide(self, task: Task) -> bool:
         """Create the sources that the dispatcher allows; return whether all exist."""
@@ -56,6 +64,8 @@ class NodeFiles:
             container=task.spec.container_spec or ContainerSpec(),
         )
         host = self._hostname(task.node_id)
+        if not self.addresses[host].keys() >= set(node_addresses(task.service_spec)):
+            return False
         for mount in with_host_binds(self._view, task, assigned).container.mounts:
             path = bind_source(mount)
             if path and path not in API_SOCKETS and host not in self.hosts_with(path):
