@@ -96,8 +96,6 @@ def _address(given: Element, default: str) -> str:
     except ValueError:
         given.refuse(f"expected an IP address such as 127.0.0.1, not {text!r}")
         return ""
-    if not (address.is_unspecified or address.is_loopback):
-        given.notice(f"select the node that has {address} in deploy.placement.constraints")
     return "" if address.is_unspecified else str(address)
 
 

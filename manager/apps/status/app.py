@@ -18,6 +18,7 @@ from manager.apps.status.scaling import scaling_status
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, name_of, unreachable
+from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.replicas import is_asleep
 from manager.serving import is_down
 from manager.view import (
@@ -37,7 +38,7 @@ from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
-from shoal.model.shoal_labels import AT_UPDATES
+from shoal.model.shoal_labels import AT_UPDATES, LOCAL_ONLY, is_on
 from shoal.model.states import UpdateState
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
@@ -49,7 +50,7 @@ _UPDATE_WORDS = {
 
 
 def app_status(view: View, app: str, host: NodeID) -> AppStatus:
-    """Return an app's status. Routing mesh ports are shown with the IP address of `host`."""
+    """Return an app's status. Ports that are the same on all nodes are shown at `host`."""
     services = sorted(view.services_of_app(app), key=lambda service: service.spec.name)
     history = read_history(view, app)
     return AppStatus(
@@ -134,7 +135,9 @@ def _has_failed_update(view: View, service: Service) -> bool:
 
 def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iterator[str]:
     published = [
-        (_entry_node(view, host), port) for port in ingress_ports(service.endpoint.ports)
+        (node, port)
+        for port in ingress_ports(service.endpoint.ports)
+        for node in _entry_nodes(view, service, tasks, host)
     ]
     for task in tasks.running:
         published += [(task.node_id or host, port) for port in task.status.ports]
@@ -148,6 +151,19 @@ def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iter
     for binding in address_ports(service.spec.labels) if names else ():
         if binding.published:  # only the node knows a dynamically assigned port
             yield f"{_address(binding.address, binding.published, binding.protocol)} on {names}"
+
+
+def _entry_nodes(view: View, service: Service, tasks: Readiness, host: NodeID) -> list[NodeID]:
+    """Return the nodes at which to connect to a service's routing mesh ports."""
+    running = {task.node_id for task in tasks.running if task.node_id}
+    nodes = sorted(filter(None, map(view.node, running)), key=name_of)
+    if is_on(service.spec.labels, LOCAL_ONLY):
+        return [node.id for node in nodes]
+    if stays_for_ports(view, service.spec):
+        for node in nodes:
+            if not is_down(node) and public_addresses_of(view, node):
+                return [node.id]
+    return [_entry_node(view, host)]
 
 
 def _entry_node(view: View, host: NodeID) -> NodeID:
