@@ -4,12 +4,15 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.plan.placement.groups import Candidate, Grouping, Link, Reason
 from manager.apps.plan.placement.members import Member
+from manager.apps.plan.placement.path_needs import PathNeed
 from manager.apps.plan.placement.path_rules import node_names
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
+from shoal.model.shoal_labels import PIN_VOLUMES
+from shoal.model.volumes.local_volumes import local_volumes
 
 _NAMED = 5
 
@@ -41,6 +44,26 @@ def group_notices(
             text += f". To bring them back to {earlier}, deploy with --force-recreate"
         if text:
             yield text
+
+
+def crowding_warnings(needs: Sequence[PathNeed]) -> list[str]:
+    """Warn about tasks that mount one writable host path, and cannot share a node."""
+    warnings = []
+    for need in (need for need in needs if need.crowding):
+        spec = need.member.spec
+        is_split = bool(need.own_nodes) or not need.is_pinned
+        text = f"{need.crowding}, so "
+        text += (
+            "each node has its own files" if is_split else "a task waits for that path's node"
+        )
+        text += f". To share {need.path}, change that, or put it on a network file system"
+        if not local_volumes(spec):  # the label would unpin these too
+            text += (
+                ". If each node may have its own files, and a task may move without them, give"
+                f" {short_name(spec)} the label {PIN_VOLUMES}=false under deploy.labels"
+            )
+        warnings.append(text)
+    return warnings
 
 
 def _notice(link: Link, home: str, inside: str, apart: str, *, is_cluster: bool) -> str:

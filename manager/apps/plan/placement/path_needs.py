@@ -1,10 +1,12 @@
 """Classifies each service's host paths, and finds the nodes that each path allows."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
+from manager.apps.plan.placement.crowding import why_too_many
 from manager.apps.plan.placement.members import Member, nodes_using
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import pinned_node
@@ -12,10 +14,12 @@ from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.view import View
 from shoal.model.api.host_paths import PathKind, PathState, PathSurvey
 from shoal.model.apps.placement import AppPlacement, PathUse
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import app_of, short_name
+from shoal.model.container import HostConfig
 from shoal.model.defaults import is_global
-from shoal.model.host_paths import HostPath, host_paths, is_spread, is_within
+from shoal.model.host_paths import HostPath, concurrent_tasks, host_paths, is_spread, is_within
 from shoal.model.ids import NodeID
+from shoal.model.run_options import run_options, with_run_options
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.volumes.data_mounts import is_data_path
 
@@ -32,6 +36,9 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
         using: the nodes on which the service already uses it.
         pin: the node that has the service's data, with its host name.
         root: the app's topmost writable path that contains or equals this one.
+        makers: the app's other services that may create the path, with their short names.
+        crowding: which tasks with this path cannot share a node, and why.
+        own_nodes: the nodes on which it can have the path apart from those other services.
     """
 
     member: Member
@@ -41,6 +48,9 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
     use: PathUse = PathUse.FOUND
     pin: tuple[NodeID, str] | None = None
     root: str = ""
+    makers: Mapping[str, str] = {}
+    crowding: str = ""
+    own_nodes: Nodes = frozenset()
 
     @property
     def path(self) -> str:
@@ -89,14 +99,44 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
         return frozenset(missing if self.may_create else ())
 
     @property
+    def expected(self) -> Nodes:
+        """The nodes without the file, socket or device, on which a task may start anyway."""
+        if self.may_create:
+            return frozenset()
+        return frozenset(
+            node
+            for node, state in self.states.items()
+            if state.kind is PathKind.MISSING
+            if self.makers or (self.host_path.always_created and not state.error)
+        )
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the service can only run on a node that does not have the path yet."""
+        allowed = self.member.allowed
+        return bool(self.expected & allowed) and not (self.holders | self.present) & allowed
+
+    @property
+    def follows_makers(self) -> bool:
+        """Whether the service belongs on the node of those that may create the path."""
+        kinds = {state.kind for state in self.states.values()} - {PathKind.UNKNOWN}
+        is_made = self.is_awaited or (
+            PathKind.MISSING in kinds and kinds <= {PathKind.MISSING, PathKind.SOCKET}
+        )
+        is_linked = self.is_pinned or is_global(self.member.spec)
+        return bool(self.makers) and is_made and not is_linked
+
+    @property
     def required(self) -> Nodes:
         """The nodes on which the service can run with this path."""
         if self.pin is not None:
             return frozenset({self.pin[0]})
+        if self.own_nodes:
+            return self.own_nodes
         holders = self.holders
         if self.use is not PathUse.PER_NODE and holders & self.member.allowed:
             return holders | (self.using & self.present)
-        return self.present | self.creatable | self.unknown
+        return self.present | self.creatable | self.expected | self.unknown
 
     @property
     def is_pinned(self) -> bool:
@@ -105,19 +145,99 @@ class PathNeed(msgspec.Struct, frozen=True, kw_only=True):
 
 def path_needs(view: View, members: Sequence[Member], survey: PathSurvey) -> list[PathNeed]:
     """Return a `PathNeed` for each service and surveyed path."""
+    writable = {
+        member.name: [path for path, use in host_paths(member.spec).items() if use.is_writable]
+        for member in members
+    }
     needs = [
         PathNeed(
             member=member,
             host_path=host_path,
             states={n.id: survey[path].get(n.id, _NOT_ASKED) for n in view.nodes()},
             using=nodes_using(view, member, path),
+            makers=_makers(member, path, members, writable),
         )
         for member in members
         for path, host_path in host_paths(member.spec).items()
         if path in survey
     ]
     written = {need.path for need in needs if need.host_path.is_writable and _can_pin(need)}
-    return [_with_use(view, need, written) for need in needs]
+    needs = [_with_room(view, _with_use(view, need, written)) for need in needs]
+    return _with_rivals(view, needs)
+
+
+def _makers(
+    user: Member, path: str, members: Sequence[Member], writable: Mapping[str, Sequence[str]]
+) -> dict[str, str]:
+    """Return the services that write to a parent directory, and privileged dependencies."""
+    return {
+        other.name: short_name(other.spec)
+        for other in members
+        if other is not user and (is_global(other.spec) or concurrent_tasks(other.spec))
+        if any(is_within(path, top) for top in writable[other.name] if top != path)
+        or (
+            other.name in user.depends_on
+            and path.startswith("/dev/")
+            and with_run_options(HostConfig(), run_options(other.spec.labels)).privileged
+        )
+    }
+
+
+def _has_own_pin(need: PathNeed) -> bool:
+    stored = need.member.rules.get(need.path)
+    is_stored = stored is not None and stored.use is PathUse.PINNED
+    return need.pin is not None and (is_stored or bool(need.using))
+
+
+def _provided(need: PathNeed) -> Nodes:
+    """Return the nodes on which the user has created the path, or has asked to create it."""
+    asked = need.creatable if need.host_path.always_created else frozenset()
+    return (need.present | asked) & need.member.allowed
+
+
+def _with_room(view: View, need: PathNeed) -> PathNeed:
+    """Do not pin replicas that fit on no single node, if several nodes have the path."""
+    member = need.member
+    if not need.is_pinned or concurrent_tasks(member.spec) < 2:
+        return need
+    if not (why := why_too_many(view, [member])):
+        return need
+    name = short_name(member.spec)
+    text = f"the replicas of {name} mount {need.path}, but cannot run on one node ({why})"
+    if _has_own_pin(need) or len(_provided(need)) < 2:
+        return replace(need, crowding=text)
+    use = PathUse.PER_NODE if need.may_create else PathUse.FOUND
+    return replace(need, crowding=text, use=use, pin=None, root="")
+
+
+def _with_rivals(view: View, needs: Sequence[PathNeed]) -> list[PathNeed]:
+    """Pin services that cannot share a node to different ones, if those have the path."""
+    by_root, changed = defaultdict[str, list[PathNeed]](list), {}
+    for need in sorted(needs, key=lambda n: (not _has_own_pin(n), not n.host_path.is_writable)):
+        if need.is_pinned and not need.crowding:
+            by_root[need.root].append(need)
+    for first, *others in by_root.values():
+        together, apart = {first.member.name: first.member}, set[str]()
+        for need in others:
+            member = need.member
+            if why := why_too_many(view, [*(together | {member.name: member}).values()]):
+                apart.add(member.name)
+                changed[member.name, need.path] = _apart(need, first, why, len(apart))
+            else:
+                together[member.name] = member
+    return [changed.get((need.member.name, need.path), need) for need in needs]
+
+
+def _apart(need: PathNeed, first: PathNeed, why: str, position: int) -> PathNeed:
+    """Return the need of the `position`th service that does not fit beside `first`."""
+    names = f"{short_name(first.member.spec)} and {short_name(need.member.spec)}"
+    text = f"services {names} mount {first.root}, but cannot run on one node ({why})"
+    best = first.required if first.pin is not None else first.holders or first.present
+    taken = best if len(best) <= position else frozenset()
+    if _has_own_pin(need):
+        return replace(need, crowding=text, own_nodes=need.required - taken)
+    nodes = _provided(need) - taken
+    return replace(need, crowding=text, own_nodes=nodes, pin=None if nodes else need.pin)
 
 
 def _can_pin(need: PathNeed) -> bool:

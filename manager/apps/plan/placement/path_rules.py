@@ -65,9 +65,12 @@ class PathOutcome:
                 not is_spread(need.member.spec) and concurrent_tasks(need.member.spec) <= 1
             )
             preferred = need.holders if is_single and not need.holders >= answered else ()
-            return self._with_nodes(rule, preferred, answered - need.present - need.creatable)
+            lacking = answered - need.present - need.creatable - need.expected
+            return self._with_nodes(rule, preferred, lacking)
         if need.is_pinned and self._chosen is not None:
             return self._with_nodes(rule, [self._chosen], ())
+        if need.is_awaited:
+            return self._with_nodes(rule, (), answered - need.expected)
         nodes = need.required & (need.holders | need.present | self._created_on)
         is_everywhere = nodes == need.states.keys() and len(nodes) > 1
         is_standard = bool(nodes) and nodes >= answered and not is_data_path(need.path)
@@ -100,7 +103,7 @@ class PathOutcome:
             active = {node.id for node in self._view.nodes() if accepts_new_tasks(node)}
             lacking = (allowed & active) - need.required
             return self._cannot_create(lacking) if lacking else ""
-        if self._known or not allowed:
+        if self._known or not allowed or (need.is_awaited and need.makers):
             return ""
         if not need.required & allowed:
             return self._cannot_create(allowed)
@@ -151,6 +154,10 @@ class PathOutcome:
     @property
     def line(self) -> str:
         need, rule = self._need, self.rule
+        if need.is_awaited or (
+            is_global(need.member.spec) and need.expected & need.member.allowed
+        ):
+            return f"{self._subject} {self._expected()}"
         if rule.use is PathUse.PER_NODE:
             return f"{self._subject} {self._per_node()}"
         if need.is_pinned and self._chosen is not None:
@@ -175,6 +182,15 @@ class PathOutcome:
         elif need.host_path.is_writable and is_data_path(need.path) and len(need.using) > 1:
             text += "; it runs on several nodes already, each with its own files"
         return f"{self._subject} {text}"
+
+    def _expected(self) -> str:
+        need = self._need
+        text = (
+            f"does not exist on {node_names(self._view, need.expected & need.member.allowed)}"
+        )
+        if not need.makers:
+            return f"{text}, where create_host_path makes it a directory"
+        return f"{text} yet; service {min(need.makers.values())} may create it"
 
     def _per_node(self) -> str:
         need, text = self._need, "does not pin the service"
