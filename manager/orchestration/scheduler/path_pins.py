@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from shlex import join
 
-from manager.orchestration.scheduler.volume_claims import is_abandoned
+from manager.orchestration.scheduler.volume_claims import has_started, is_abandoned
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
 from manager.view import View
 from shoal.model.apps.lifecycle import origin_name
@@ -16,6 +16,9 @@ from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, abandoned_hos
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import local_volumes
+
+NO_ROOM = ("host-mode port", "not enough")
+"""Begins the refusals of a node that end when another task stops."""
 
 
 def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:
@@ -79,11 +82,23 @@ def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
     return join(("docker", "service", "update", *flags, spec.name))
 
 
+def _is_new(view: View, spec: ServiceSpec) -> bool:
+    service = view.service_named(spec.name)
+    tasks = view.tasks_of_service(service.id) if service is not None else ()
+    return not any(map(has_started, tasks))
+
+
 def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal: str) -> str:
     """Explain why a task waits for its pinned node, and how to run it elsewhere."""
     identity, hostname = next(iter(pins[0].nodes.items()))
     node = node_of_copy(view, identity, hostname)
     paths = ", ".join(rule.path for rule in pins)
+    if refusal.startswith(NO_ROOM) and not local_volumes(spec) and _is_new(view, spec):
+        return (
+            f"waits for host path {paths} on {hostname} ({refusal}); make room there, or, if"
+            " the service may run on any node with that node's own files, deploy it with the"
+            f" label {PIN_VOLUMES}=false"
+        )
     how = "to move the service, copy the data to the same path on another node (rsync -a)"
     if node is None or node.state is NodeState.DOWN:
         how = "bring the node back, or restore a backup to the same path on another node"

@@ -6,6 +6,7 @@ ports prefers the node that it had, since only there it sees the addresses of it
 
 from collections.abc import Collection, Mapping
 
+from manager.orchestration.scheduler.path_pins import NO_ROOM
 from manager.orchestration.scheduler.volume_claims import can_abandon
 from manager.serving import is_deployed_app
 from manager.start_failures import start_error
@@ -21,7 +22,6 @@ from shoal.model.states import TaskState
 
 _FAILURES = 3
 """After this many failures on its node, a single replica may try another one."""
-_FREED_BY_A_STOP = ("host-mode port", "not enough")
 
 
 def address_states(view: View, spec: ServiceSpec) -> dict[str, Mapping[NodeID, AddressState]]:
@@ -100,7 +100,7 @@ def task_in_the_way(view: View, task: Task, node: NodeID, refusal: str) -> Task 
         old is not None
         and old.node_id == node
         and task.desired_state is TaskState.READY  # until the orchestrator stops waiting
-        and refusal.startswith(_FREED_BY_A_STOP)
+        and refusal.startswith(NO_ROOM)
         and not (old.wanted or old.ended)
         and not can_abandon(task.service_spec, view.node(node))
     )

@@ -142,7 +142,7 @@ class Grouping:
             for volume in local_volumes(member.spec, self._is_shared):
                 shared[f"volume {volume}"] += [] if "{{" in volume else [member.name]
         for need in self._needs:
-            if need.is_pinned:
+            if need.is_pinned and not need.own_nodes:
                 shared[f"host path {need.root}"].append(need.member.name)
         for subject, services in shared.items():
             if len(names := list(dict.fromkeys(services))) > 1:
@@ -155,6 +155,10 @@ class Grouping:
             for owner in single.intersection(owner_names(member.spec)):
                 yield Link(Reason.NAMESPACE, [owner, member.name])
         yield from self._directory_links()
+        for need in (need for need in self._needs if need.follows_makers):
+            yield Link(
+                Reason.DIRECTORY, [need.member.name, *need.makers], f"host path {need.path}"
+            )
         replicated = [member for member in self._members if not is_global(member.spec)]
         if loopback := [member.name for member in replicated if has_loopback_port(member.spec)]:
             yield Link(Reason.LOOPBACK, loopback)

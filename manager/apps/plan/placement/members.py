@@ -34,6 +34,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
         allowed: the nodes its constraints allow, minus those in `shoal.volumes.abandon`.
         rules: its stored path rules, by path.
         must_exist: the paths with `create_host_path: false`.
+        depends_on: the services that a deploy starts before it.
         group: the name of its member group, if it is the member of a cluster.
     """
 
@@ -45,6 +46,7 @@ class Member(msgspec.Struct, frozen=True, kw_only=True):
     allowed: frozenset[NodeID]
     rules: Mapping[str, PathRule]
     must_exist: frozenset[str]
+    depends_on: frozenset[str] = frozenset()
     group: str = ""
 
     @property
@@ -97,6 +99,7 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
         ),
         rules={rule.path: rule for rule in rules},
         must_exist=must_exist,
+        depends_on=frozenset(dependency.service for dependency in step.depends_on),
     )
 
 

@@ -10,7 +10,7 @@ from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.member_notices import MemberReport
 from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
-from manager.apps.plan.placement.notices import group_notices
+from manager.apps.plan.placement.notices import crowding_warnings, group_notices
 from manager.apps.plan.placement.path_needs import PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import PathOutcome, node_names
 from manager.apps.plan.placement.port_needs import PortNeeds
@@ -25,8 +25,9 @@ from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUs
 from shoal.model.apps.port_addresses import AddressSurvey
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change, Create, Update
+from shoal.model.defaults import is_global, is_periodic
 from shoal.model.errors import InvalidArgument
-from shoal.model.host_paths import api_sockets, host_paths
+from shoal.model.host_paths import api_sockets, concurrent_tasks, host_paths
 from shoal.model.ids import NodeID
 
 _KEPT_PINS = 200
@@ -111,6 +112,7 @@ def with_placement(
         version_changes=(*plan.version_changes, *changes),
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),
+        warnings=(*plan.warnings, *crowding_warnings(needs)),
     )
 
 
@@ -124,7 +126,10 @@ def _with_members(plan: DeployPlan, reports: Sequence[MemberReport]) -> DeployPl
 
 
 def _can_refuse(target: Target, member: Member) -> bool:
-    return member.is_changed and not target.restores
+    """Whether the plan starts tasks of the service; otherwise its paths may come later."""
+    spec = member.spec
+    has_tasks = is_global(spec) or (concurrent_tasks(spec) > 0 and not is_periodic(spec))
+    return member.is_changed and has_tasks and not target.restores
 
 
 def _paths_before(member: Member) -> Mapping[str, object]:
