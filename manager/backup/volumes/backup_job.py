@@ -268,8 +268,8 @@ def _continues(
         return True  # whichever copy is in use, and whenever that was made
     if before.node_id == origin.node_id:
         return before.created_at == origin.created_at
-    if record.last is None:  # it was restored to a node that its service does not use
-        return False
+    if record.last is None or (record.is_restored and record.last.at < record.created_at):
+        return False  # it was restored to a node that its service does not use
     services = filter(None, map(view.service_named, volume.services))
     abandoned = {host for service in services for host in abandoned_hosts(service.spec.labels)}
     return abandoned.isdisjoint((before.node_id.lower(), before.hostname.lower()))

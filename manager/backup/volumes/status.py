@@ -103,8 +103,14 @@ def last_backup(view: View, volume: AppVolume) -> FinishedBackup | None:
 def knowing_of(
     view: View, record: VolumeBackupRecord, restore: AppRestore, volume: RestoredVolume
 ) -> VolumeBackupRecord:
-    """Return the record with a restored backup that the old cluster wrote after its own."""
-    place = paused_place(view)
+    """Return the record with a restored backup that it does not know.
+
+    The old cluster may have written that after its own backup, or the volume was removed with
+    its record.
+    """
+    place, schedule = paused_place(view), view.keyed(BackupSchedule, SCHEDULED)
+    if place is None and schedule is not None and record.last is None:
+        place = schedule.spec.destination
     is_own = restore.from_app == restore.app and volume.repository == volume.name
     if place is None or not is_own or restore.destination is not None:
         return record

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.backup.restore.anonymous_volumes import claim_missing
+from manager.backup.volumes.status import backup_status
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_backups import BackupSource, RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
@@ -14,6 +15,7 @@ from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound, PermissionDenied
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
+from shoal.model.volume_backups import VolumeBackupRecord
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import (
@@ -354,3 +356,21 @@ async def test_schedule_of_new_cluster_does_not_bury_the_old_backups(apps) -> No
     assert contents(apps) == ["rows", "photos"]
     await asyncio.sleep(6 * MINUTE)
     assert set(apps.states().values()) == {"ok"}
+
+
+@simulated
+async def test_status_shows_the_restored_backup_of_a_recreated_app(apps) -> None:
+    await changed_since_backup(apps)
+    taken = [
+        volume.last_at for volume in backup_status(apps.cluster.memory, apps.now()).volumes
+    ]
+    await apps.cluster.manager.write(
+        *map(
+            Delete, apps.cluster.memory.all_keyed(VolumeBackupRecord)
+        )  # as `rm --volumes` does
+    )
+    assert not (await apps.restore(skip_backup=True)).error
+    volumes = backup_status(apps.cluster.memory, apps.now()).volumes
+    assert [(volume.state, volume.last_at) for volume in volumes] == [
+        ("ok", at) for at in taken
+    ]
