@@ -25,7 +25,10 @@ from manager.orchestration.orchestrator.slots import (
     stopping,
     unreachable,
 )
+from manager.orchestration.replication.nodes import copy_on, is_down
+from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_holds import HELD
+from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
 from shoal.model.canary.records import Canary, is_candidate
@@ -34,6 +37,8 @@ from shoal.model.ids import NetworkID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
+from shoal.model.replication.records import Phase
+from shoal.model.replication.reports import CopyState
 from shoal.model.run_options import run_options
 from shoal.model.states import TaskState
 
@@ -47,6 +52,8 @@ PORT_WAITS = {
     ClosedPort.OTHER_PORT: timedelta(minutes=2),
 }
 """How long a routed port may stay closed, by cause; otherwise the update deadline applies."""
+COPY_WAIT = timedelta(minutes=15)
+"""How long nodes may work on the copies of a replicated volume that a task waits for."""
 HOOK_WAIT = timedelta(minutes=10)
 """Extra time beyond the update deadline for hooks, which have no timeout of their own."""
 
@@ -79,6 +86,7 @@ class ServiceWatch:
         self._crashed: dict[TaskID, Task] = {}
         self._seen: set[tuple[object, TaskState, str, ClosedPort | None]] = set()
         self._progress_at = now
+        self._copying_since: datetime | None = None
         self._running_since: dict[TaskID, datetime] = {}
         self.tasks: Readiness = readiness_of(view, service)
         self.is_settled = False
@@ -166,6 +174,13 @@ class ServiceWatch:
         if blocked is not None and blocked.status.err.startswith(HELD) and not self._timeout:
             self._progress_at = now  # a restore is loading its data, and a hold always ends
             return None
+        if (
+            blocked is not None
+            and not self._timeout
+            and self._awaits_copies(view, blocked, now)
+        ):
+            self._progress_at = now
+            return None
         if blocked is not None:
             limit = self._timeout or _time_to_unblock(view, service, blocked)
             return Trouble(trouble_of(blocked), blocked) if waited >= limit else None
@@ -182,6 +197,26 @@ class ServiceWatch:
         task = next(iter((*reversed(self._crashed.values()), *self.tasks.coming)), None)
         why = f": {trouble_of(task)}" if task is not None else ""
         return Trouble(f"no progress for {limit.total_seconds():.0f} s{why}", task)
+
+    def _awaits_copies(self, view: View, task: Task, now: datetime) -> bool:
+        """Whether the task's replicated volumes are still being created, converted or moved."""
+        is_pending = task.status.state is TaskState.PENDING
+        volumes = replicated(view, pinned_volumes(view, task)) if is_pending else []
+        records = (volume.record for volume in volumes)
+        busy = [
+            r for r in records if r.phase is not Phase.REPLICATED or r.successor is not None
+        ]
+        if not busy:
+            self._copying_since = None
+            return False
+        self._copying_since = self._copying_since or now
+        is_faulty = any(  # the leader tries other nodes first
+            is_down(view, node)
+            or ((copy := copy_on(view, node, record)) and copy.state is CopyState.FAILED)
+            for record in busy
+            for node in record.copies
+        )
+        return now - self._copying_since < (ERROR_WAIT if is_faulty else COPY_WAIT)
 
     def _hanging_hook(self, service: Service) -> Trouble | None:
         for task in self.tasks.coming if POST_START in run_options(service.spec.labels) else ():
