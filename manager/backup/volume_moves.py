@@ -17,6 +17,10 @@ from manager.orchestration.scheduler.volume_claims import (
     meets_constraints,
     report_of,
 )
+from manager.orchestration.scheduler.volume_groups import (
+    moving_together,
+    volumes_of_linked_tasks,
+)
 from manager.orchestration.scheduler.volume_holds import (
     anonymous_volumes,
     mounted_volumes,
@@ -167,25 +171,15 @@ def _check_source(view: View, volumes: tuple[str, ...], source: Node, target: No
                 f"service {service} cannot move with it: it is global, has"
                 " shoal.volumes.pin=false, or names the volume after its node. Stop it first"
             )
-        pinned |= _volumes_of_linked_tasks(view, task, source.id)
+        pinned |= volumes_of_linked_tasks(view, task, source.id)
         _check_host_paths(view, task, target)
         left = [name for name in pinned if not _is_only_on(view, name, target.id, source.id)]
         if rest := set(left).difference(volumes):
+            rest |= set(moving_together(view, rest, source.id)).difference(volumes)
             raise FailedPrecondition(
                 f"service {service} needs all its volumes on one node: also move"
                 f" {' '.join(sorted(rest))}"
             )
-
-
-def _volumes_of_linked_tasks(view: View, task: Task, node: NodeID) -> set[str]:
-    """Return the volumes of the task's sidecars and their owners, which move with it."""
-    return {
-        volume
-        for service in linked_services(view, task.service_spec)
-        for other in view.tasks_of_service(service.id)
-        if other.wanted and other.node_id == node
-        for volume in pinned_volumes(view, other)
-    }
 
 
 def _check_host_paths(view: View, task: Task, target: Node) -> None:

@@ -1,12 +1,14 @@
 """Finds the services that lose access to their data when a node is drained. Pure."""
 
 from collections.abc import Iterator
-from shlex import quote
 
 from manager.apps.specs.service_risks import adopted_paths
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_groups import move_command, moving_together
+from manager.orchestration.scheduler.volume_holds import users_of
+from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.replication.status import why_no_failover
 from manager.view import View
 from shoal.model.apps.risks import RiskKind, RiskyChange
@@ -34,6 +36,25 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
     return tuple(sorted(risks, key=lambda risk: risk.message))
 
 
+def _how_to_move(view: View, volumes: tuple[str, ...], node: Node) -> str:
+    move = move_command(view, volumes, node, "NODE")
+    users = users_of(view, moving_together(view, volumes, node.id), node.id)
+    specs = {spec.name: spec for spec in (current_spec(view, task) for task in users)}
+    pinned = {
+        name: pins for name, spec in sorted(specs.items()) if (pins := pins_of(view, spec))
+    }
+    if not pinned:
+        return f"To keep it running, first run: {move}"
+    paths = sorted({pin.path for pins in pinned.values() for pin in pins})
+    stop = " ".join(f"{name}=0" for name in pinned)
+    leave = " && ".join(leave_command(specs[name], pins[0]) for name, pins in pinned.items())
+    return (
+        f"To run it elsewhere, first run `docker service scale {stop}`,"
+        f" copy {' and '.join(paths)} to the same path on NODE (rsync -a), run `{move} &&"
+        f" {leave}`, and scale up again"
+    )
+
+
 def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[str]:
     host, mounts = name_of(node), data_mounts(service.spec, adopted_paths(view, service))
     volumes = volumes_of_task(task, service.spec) if mounts else ()
@@ -45,7 +66,7 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
     if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
         yield (
             f"it stops until {host} is active again, because its volume {volumes[0]} is there."
-            f" To keep it running, first run: shoal volume move {quote(volumes[0])} --to NODE"
+            f" {_how_to_move(view, volumes, node)}"
         )
         return
     if pins := pins_of(view, service.spec):

@@ -15,6 +15,7 @@ from manager.apps.render.target import Target
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.scheduler.port_nodes import is_single_with_ports
 from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
+from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, adopted_volumes
 from shoal.model.api.host_paths import PathSurvey
@@ -33,7 +34,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot
 
 _NAMED = 5
-_NODE = "<node>"
+_NODE = "@NODE@"
 
 
 def addresses_to_survey(view: View, target: Target, plan: DeployPlan) -> set[str]:
@@ -132,10 +133,13 @@ class PortNeeds:
             expanded = volumes_of_slot(member.before, 1, is_shared)
             names += [name for name, source in expanded.items() if source in names]
         hosts = VolumeHosts(view)
-        for name in dict.fromkeys(names):
-            nodes = hosts.known_hosts(name, member.spec)
+        places = {name: hosts.known_hosts(name, member.spec) for name in names}
+        for name, nodes in places.items():
             if nodes and view.keyed(ReplicatedVolume, name) is None:
-                fix = f"first run `shoal volume move {name} --to {_NODE}`"
+                source = view.node(min(nodes))
+                beside = [other for other in places if min(nodes) in places[other]]
+                move = move_command(view, beside, source, _NODE) if source is not None else ""
+                fix = f"first run `{move}`" if move else f"restore the volume on {_NODE}"
                 yield _Data(f"volume {name}", nodes, fix)
         adopted = adopted_volumes(view, member.before)
         if adopted is not None and not can_abandon(member.spec, view.node(adopted.node_id)):

@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.plan.address_survey import AddressFinder
+from manager.apps.plan.address_survey import AddressFinder, survey_addresses
 from manager.apps.status.app import app_status
+from shoal.common.engine_http.callers import acting_as, caller_is_limited
 from shoal.model.apps.port_addresses import AddressState, PortAddresses
+from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Create, Delete, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.public_addresses import NodeAddresses
@@ -103,6 +105,18 @@ async def test_task_and_volume_go_to_the_node_with_the_address(shop: AppCluster)
     assert not (await shop.deploy(document("crash"))).succeeded
     assert (await shop.rollback(1)).succeeded
     assert [tried(shop, name) for name in ("log", "reader", "dns")] == [{"m2"}, {"m2"}, {"m1"}]
+
+
+@simulated
+async def test_nodes_are_asked_as_shoal_for_a_deployer(shop: AppCluster) -> None:
+    give(shop, LAN, "m2")
+
+    async def ask(*request):
+        return (403, b"") if caller_is_limited() else await shop.answer(*request)
+
+    with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role="deployer")):
+        survey = await survey_addresses(shop.memory, ask, [LAN])
+    assert survey[LAN][node_named(shop, "m2").id] is AddressState.OWN
 
 
 @simulated

@@ -1,0 +1,85 @@
+"""The advice and the verdict for services whose volumes move or are being copied."""
+
+import asyncio
+import shlex
+
+from msgspec.structs import replace
+
+from manager.apps.specs.drain_risks import drain_risks
+from manager.backup.volume_moves import new_hold
+from shoal.model.api.volume_transfer import HoldRequest
+from shoal.model.changes import Create, Update
+from shoal.model.replication.records import Phase, ReplicatedVolume
+from shoal.model.replication.reports import NodeReplication, ReplicationReport
+from tests.unit.manager.apps.app_cluster import AppCluster, simulated
+from tests.unit.manager.apps.placed_apps import app, bind, hosts, node_named, service, volume
+
+
+def warnings(shop: AppCluster, host: str) -> dict[str, str]:
+    return {r.service: r.message for r in drain_risks(shop.memory, node_named(shop, host))}
+
+
+@simulated
+async def test_drain_warning_names_all_volumes_that_move_together(shop: AppCluster) -> None:
+    await shop.deploy(
+        app(
+            nginx=service(volume("src")),
+            php=service(volume("uploads"), volume("src")),
+            thumbnails=service(volume("uploads"), volume("cache")),
+            db=service(volume("db")),
+        )
+    )
+    found = {
+        name: shlex.split(text.partition("shoal volume move")[2])
+        for name, text in warnings(shop, "w1").items()
+    }
+    assert found["shop_db"] == ["shop_db", "--to", "NODE"]
+    assert found["shop_nginx"] == ["shop_cache", "shop_src", "shop_uploads", "--to", "NODE"]
+    for words in found.values():
+        request = HoldRequest(volumes=tuple(words[:-2]), source="w1", target="m2")
+        new_hold(shop.memory, request, "hold", shop.manager.clock.now())
+
+
+@simulated
+async def test_drain_warning_names_the_node_of_a_replicas_volume(shop: AppCluster) -> None:
+    spread = {"replicas": 2, "placement": {"max_replicas_per_node": 1}}
+    await shop.deploy(app(db=service(volume("v"), deploy=spread)))
+    host = min(hosts(shop, "db"))
+    assert f"move shop_v --node {host} --to NODE" in warnings(shop, host)["shop_db"]
+
+
+@simulated
+async def test_drain_warning_knows_that_a_host_path_prevents_the_move(shop: AppCluster) -> None:
+    await shop.deploy(app(web=service(volume("v")), db=service(volume("v"), bind("/srv/db"))))
+    (host,) = hosts(shop, "web", "db")
+    for text in warnings(shop, host).values():
+        assert text.index("scale shop_db=0") < text.index("/srv/db") < text.index("volume move")
+
+
+async def deploy_replicated(shop: AppCluster, seconds: float | None):
+    """Deploy a replicated volume whose nodes need `seconds` to create it, or never do."""
+    for node in list(shop.memory.nodes()):
+        report = ReplicationReport(free_bytes=1 << 40)
+        record = NodeReplication(id=NodeReplication.id_for(node.id), report=report)
+        await shop.manager.write(Create(record))
+    document = app(db=service(volume("v")))
+    document["volumes"]["v"] = {"labels": {"shoal.volumes.copies": "2"}}
+    async with asyncio.TaskGroup() as group:
+        deploy = group.create_task(shop.deploy(document))
+        if seconds is not None:
+            await asyncio.sleep(seconds)
+            (stored,) = shop.memory.all_keyed(ReplicatedVolume)
+            made = replace(stored.record, phase=Phase.REPLICATED, current=stored.record.copies)
+            await shop.manager.write(Update(replace(stored, record=made)))
+    return deploy.result()
+
+
+@simulated
+async def test_deploy_waits_while_the_copies_of_a_volume_are_created(shop: AppCluster) -> None:
+    assert [f.message for f in (await deploy_replicated(shop, 200)).failures] == []
+
+
+@simulated
+async def test_deploy_fails_if_the_copies_are_never_created(shop: AppCluster) -> None:
+    (failure,) = (await deploy_replicated(shop, None)).failures
+    assert "its two copies are created" in failure.message
