@@ -60,6 +60,7 @@ SHARED_MODULES = (
     "shoal.model.logs.search",
     "shoal.model.apps.lifecycle",
     "shoal.model.apps.names",
+    "shoal.model.apps.port_addresses",
     "shoal.model.apps.versions",
     "shoal.model.assignment",
     "shoal.model.access.image_names",
