@@ -1,22 +1,31 @@
 """Finds the services that lose access to their data when a node is drained. Pure."""
 
 from collections.abc import Iterator
+from shlex import quote
 
 from manager.apps.specs.service_risks import adopted_paths
+from manager.member_groups import groups_of_app
+from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_claims import meets_constraints
 from manager.orchestration.scheduler.volume_groups import move_command, moving_together
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.replication.status import why_no_failover
+from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.model.apps.risks import RiskKind, RiskyChange
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.states import TaskState
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import volumes_of_task
+from shoal.model.volumes.locations import VolumeClaim
 
 
 def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
@@ -36,8 +45,42 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
     return tuple(sorted(risks, key=lambda risk: risk.message))
 
 
-def _how_to_move(view: View, volumes: tuple[str, ...], node: Node) -> str:
-    move = move_command(view, volumes, node, "NODE")
+def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) -> str:
+    """Say what to do. The member of a cluster is not sent to the node of another one."""
+    groups = groups_of_app(view, app) if (app := app_of(service.spec.labels)) else ()
+    group = next((group for group in groups if service.spec.name in group.services), None)
+    if group is None:
+        return _how_to_move(view, volumes, node, "NODE")
+    tasks = live_tasks(view, group.services)
+    here = {task.service_spec.name for task in tasks if task.node_id == node.id}
+    running = {
+        task.service_spec.name
+        for task in tasks
+        if task.status.state is TaskState.RUNNING and not is_on_down_node(view, task)
+    }
+    left, members = len(running - here), filter(None, map(view.service_named, group.services))
+    if left >= group.majority:
+        text = "The other members keep their majority, and it rejoins after"
+        text += f" `shoal node activate {quote(name_of(node))}`"
+    else:
+        text = f"Then only {left} of the {len(group.services)} members run{'s' * (left == 1)},"
+        text += " which is no majority"
+        away = [short_name(m.spec) for m in members if m.spec.name not in running | here]
+        text += f": first bring back {' and '.join(away)}" if away else ""
+    taken = {task.node_id for task in tasks} | {
+        claim.node_id for name in group.services for claim in view.all_keyed(VolumeClaim, name)
+    }
+    free = [
+        name_of(other)
+        for other in view.nodes()
+        if other.id not in taken and accepts_new_tasks(other)
+        if meets_constraints(service.spec, other)
+    ]
+    return f"{text}. {_how_to_move(view, volumes, node, min(free))}" if free else text
+
+
+def _how_to_move(view: View, volumes: tuple[str, ...], node: Node, target: str) -> str:
+    move = move_command(view, volumes, node, target)
     users = users_of(view, moving_together(view, volumes, node.id), node.id)
     specs = {spec.name: spec for spec in (current_spec(view, task) for task in users)}
     pinned = {
@@ -48,9 +91,10 @@ def _how_to_move(view: View, volumes: tuple[str, ...], node: Node) -> str:
     paths = sorted({pin.path for pins in pinned.values() for pin in pins})
     stop = " ".join(f"{name}=0" for name in pinned)
     leave = " && ".join(leave_command(specs[name], pins[0]) for name, pins in pinned.items())
+    leave = leave.replace("==NODE", f"=={target}")
     return (
         f"To run it elsewhere, first run `docker service scale {stop}`,"
-        f" copy {' and '.join(paths)} to the same path on NODE (rsync -a), run `{move} &&"
+        f" copy {' and '.join(paths)} to the same path on {target} (rsync -a), run `{move} &&"
         f" {leave}`, and scale up again"
     )
 
@@ -66,7 +110,7 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
     if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
         yield (
             f"it stops until {host} is active again, because its volume {volumes[0]} is there."
-            f" {_how_to_move(view, volumes, node)}"
+            f" {_advice(view, service, volumes, node)}"
         )
         return
     if pins := pins_of(view, service.spec):

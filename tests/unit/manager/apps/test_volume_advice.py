@@ -12,7 +12,16 @@ from shoal.model.changes import Create, Update
 from shoal.model.replication.records import Phase, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication, ReplicationReport
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
-from tests.unit.manager.apps.placed_apps import app, bind, hosts, node_named, service, volume
+from tests.unit.manager.apps.placed_apps import (
+    app,
+    bind,
+    hosts,
+    node_named,
+    service,
+    set_availability,
+    volume,
+)
+from tests.unit.manager.apps.test_members import KV, checked
 
 
 def warnings(shop: AppCluster, host: str) -> dict[str, str]:
@@ -54,6 +63,21 @@ async def test_drain_warning_knows_that_a_host_path_prevents_the_move(shop: AppC
     (host,) = hosts(shop, "web", "db")
     for text in warnings(shop, host).values():
         assert text.index("scale shop_db=0") < text.index("/srv/db") < text.index("volume move")
+
+
+@simulated
+async def test_drain_warning_keeps_the_members_of_a_cluster_apart(shop: AppCluster) -> None:
+    await shop.deploy(checked())
+    first, second, third = (min(hosts(shop, name)) for name in KV)
+    text = warnings(shop, first)["shop_kv1"]
+    assert f"keep their majority, and it rejoins after `shoal node activate {first}`" in text
+    assert "volume move" not in text
+    await set_availability(shop, second, "drain")
+    text = warnings(shop, first)["shop_kv1"]
+    assert "only 1 of the 3 members runs, which is no majority: first bring back kv2" in text
+    await set_availability(shop, second, "active")
+    await shop.deploy(checked(2), remove_orphans=True)
+    assert warnings(shop, first)["shop_kv1"].endswith(f"move shop_kv1 --to {third}")
 
 
 async def deploy_replicated(shop: AppCluster, seconds: float | None):
