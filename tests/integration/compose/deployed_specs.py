@@ -20,6 +20,7 @@ from manager.apps.compose.conversion import convert
 from manager.control.spec_defaults import canonical_service
 from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import Project, ProjectOptions
+from shoal.model.apps.port_addresses import AddressState
 from shoal.model.errors import ClusterError
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
@@ -75,6 +76,7 @@ async def _prepare(app: SettingsApp) -> None:
     await app.operations.payloads.create_config(PayloadSpec(name="existing", data=b"config"))
     for device in _DEVICES:
         app.cluster.node_files.put(device, "m1", "m2", "w1")
+    app.cluster.node_files.addresses["m2"]["192.168.1.2"] = AddressState.OWN
 
 
 def _with_variable(sample: Path) -> Project:
