@@ -56,7 +56,6 @@ def test_dry_run_fails_if_task_cannot_start_on_its_node(
             {"ports": [{"published": 3183, "target": 80, "protocol": "udp", "mode": "host"}]},
             "3183/udp is in use",
         ),
-        "address": ({"ports": ["192.0.2.7:3184:80"]}, "192.0.2.7 is not an address of"),
         "cpus": ({"cpus": 4000}, "CPUs available"),
         "gpu": ({"gpus": "all"}, "could not select device driver"),
         "macvlan": ({"networks": ["lan"]}, "no interface eth9"),
@@ -78,6 +77,18 @@ def test_dry_run_fails_if_task_cannot_start_on_its_node(
     }
     for key, (_, expected) in cases.items():
         assert expected in rows.get(key, ""), output
+
+
+def test_dry_run_refuses_an_address_that_its_node_lacks(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    manager = cluster.hosts["m1"]["address"]
+    ports = {"nowhere": "192.0.2.7:3184:80", "elsewhere": f"{manager}:3184:80"}
+    services = {key: {"ports": [port]} for key, port in ports.items()}
+    status, output = dry_run(cluster, tmp_path, services)
+    assert status == 1, output
+    assert "no node has the IP address 192.0.2.7" in output
+    assert f"{manager}, which is on m1, but its constraints rule that out" in output
 
 
 @pytest.mark.usefixtures("ports_in_use")
