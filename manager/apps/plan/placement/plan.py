@@ -29,6 +29,7 @@ from shoal.model.defaults import is_global, is_periodic
 from shoal.model.errors import InvalidArgument
 from shoal.model.host_paths import api_sockets, concurrent_tasks, host_paths
 from shoal.model.ids import NodeID
+from shoal.model.volumes.data_mounts import is_data_path
 
 _KEPT_PINS = 200
 """Maximum number of node pins remembered for paths the app no longer mounts."""
@@ -88,6 +89,7 @@ def with_placement(
             continue
         rule = rules[member.name][need.path] = outcome.rule
         is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
+        is_new &= bool(is_data_path(need.path) or rule.nodes or rule.lacking or need.creatable)
         paths.append(PathLine(short_name(member.spec), need.path, outcome.line, is_new))
     if refusals:
         raise InvalidArgument.listing(refusals)
