@@ -1,7 +1,6 @@
 """Finds what keeps a task from being replaced on another node, and the fix. Pure."""
 
 from collections.abc import Iterator, Sequence
-from ipaddress import ip_address
 from shlex import join
 from typing import NamedTuple
 
@@ -9,6 +8,7 @@ from manager.orchestration.scheduler.filters import demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import path_rules, pins_of
 from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
+from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
@@ -19,7 +19,6 @@ from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
-from shoal.model.run_options import address_ports
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.copies_label import mount_obstacle, service_obstacle
 from shoal.model.volumes.local_volumes import volume_mounts
@@ -46,7 +45,7 @@ class NodeTies:
     def of(self, task: Task, node: NodeID) -> list[Tie]:
         """Return nothing if another node could take the task over, with its data."""
         spec = current_spec(self._view, task)
-        ties = [*self._data(task, spec, node), *_addresses(spec)]
+        ties = list(self._data(task, spec, node))
         if all(reasons := set(self._refusals(task).values())):
             why = f"no other node can run it ({first_names(sorted(reasons), _NAMED)})"
             ties.append(Tie(why, "make a second node suitable"))
@@ -96,22 +95,13 @@ class NodeTies:
         demand, rules = demand_of(spec, {}), path_rules(self._view, spec)
         filters = relevant_filters(demand)
         lacking = {n: f"host path {r.path} is missing" for r in rules for n in r.lacking}
+        for other, address in missing_addresses(self._view, spec).items():
+            lacking[other] = f"the IP address {address} of its port is missing"
         return {
             node.id: refusal(demand, node, self._load, filters) or lacking.get(node.id, "")
             for node in self._view.nodes()
             if node.id != task.node_id
         }
-
-
-def _addresses(spec: ServiceSpec) -> Iterator[Tie]:
-    for port in address_ports(spec.labels):
-        address = ip_address(port.address)
-        if not (address.is_loopback or address.is_unspecified):
-            yield Tie(
-                f"it publishes a port on that node's IP address {address}",
-                "publish the port without an IP address, which opens it on every node",
-            )
-            return
 
 
 def _is_there(noun: str, names: Sequence[str]) -> str:
