@@ -15,9 +15,9 @@ from typing import BinaryIO
 
 from agent.disk.overlay_attributes import OPAQUE
 from agent.runtime.oci.rootfs import open_inside
-from agent.volumes.seeding.databases import Databases
 from agent.volumes.seeding.entries import ROOT, child_of
 from shoal.common.clock import monotonic
+from shoal.model.volumes.database_files import Databases
 
 _CHUNK = 1 << 18
 _SAMPLE = 2000

@@ -21,8 +21,10 @@ def test_example_converts_without_notice_after_its_first_commands(folder: Path) 
     options = ProjectOptions(
         directory=folder,
         environment={},
-        stored=dict.fromkeys(re.findall(r"^#.*shoal env set (\w+)", text, re.M), "value"),
-        stored_secrets=frozenset(re.findall(r"^#.*shoal secret set (\S+)", text, re.M)),
+        stored=dict.fromkeys(
+            re.findall(r"^#.*shoal env set (\w+)", text, re.MULTILINE), "value"
+        ),
+        stored_secrets=frozenset(re.findall(r"^#.*shoal secret set (\S+)", text, re.MULTILINE)),
     )
 
     project = load_project(options)
