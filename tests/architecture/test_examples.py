@@ -1,6 +1,8 @@
 """Each project of `deploy/examples` converts cleanly, is listed, and has a release test."""
 
 import re
+import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -16,8 +18,13 @@ each_example = pytest.mark.parametrize("folder", FOLDERS, ids=lambda folder: fol
 
 
 @each_example
-def test_example_converts_without_notice_after_its_first_commands(folder: Path) -> None:
+def test_example_converts_without_notice_after_its_first_commands(
+    folder: Path, tmp_path: Path
+) -> None:
+    folder = shutil.copytree(folder, tmp_path / folder.name)
     text = (folder / "compose.yaml").read_text()
+    for script in re.findall(r"^# +(\./\S+\.sh)$", text, re.MULTILINE):
+        subprocess.run([script], cwd=folder, check=True, capture_output=True)
     options = ProjectOptions(
         directory=folder,
         environment={},
