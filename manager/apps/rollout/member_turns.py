@@ -9,12 +9,16 @@ from datetime import datetime, timedelta
 from manager.apps.plan.planner import Action
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
+from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import Trouble
 from manager.member_groups import groups_of_specs
+from manager.orchestration.scheduler.volume_claims import has_started
+from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.formats.wording import first_names
+from shoal.model.ids import TaskID
 from shoal.model.rollouts import Phase
 from shoal.model.spec.service import ServiceSpec
 
@@ -145,13 +149,14 @@ class MemberTurns:
         service.skip(f"member {failed.name} has failed, and the cluster needs the others")
         if failed.failure is None or not failed.failure.task_id:
             return
-        if not failed.failure.node:
+        task = self._view.task(TaskID(failed.failure.task_id))
+        if not failed.failure.node or (task and is_on_down_node(self._view, task)):
             service.notices.append(
                 f"members are updated one at a time, and {failed.name} has no node. Bring it"
                 " back and try again. To accept an outage instead, first run"
                 f" `{self._stop_command()}`"
             )
-        else:
+        elif task and has_started(task) and has_same_tasks(task.service_spec, failed.step.spec):
             service.notices.append(
                 "members are updated one at a time. If the new version cannot run beside the"
                 f" old one, run `{self._stop_command()}` and try again: the cluster is down"

@@ -5,9 +5,12 @@ from collections.abc import Collection, Mapping, Sequence
 from shlex import join, quote
 from typing import NamedTuple
 
-from manager.orchestration.scheduler.volume_claims import can_abandon
+from manager.member_groups import groups_of_app
+from manager.orchestration.scheduler.volume_claims import can_abandon, has_started
+from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
+from shoal.model.apps.versions import app_of
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
@@ -26,6 +29,8 @@ class VolumeAdvice(NamedTuple):
         restore: restores the data from a backup; empty if it can be moved.
         abandon: starts the task without the data on the hosts `abandoned`.
         binds: the project's paths that need no volume with `:ro`; empty if that does not help.
+        is_member: the node is lost, and other members of the service's cluster run on. Nothing
+            is restored then: a member that forgets its votes and writes can damage the cluster.
     """
 
     move: str
@@ -33,6 +38,7 @@ class VolumeAdvice(NamedTuple):
     abandon: str
     abandoned: str
     binds: str = ""
+    is_member: bool = False
 
     def sentence(self) -> str:
         ways = [f"to move the data: {self.move}"] if self.move else []
@@ -41,9 +47,14 @@ class VolumeAdvice(NamedTuple):
                 f"if the app only reads {self.binds}, add :ro in the Compose file and run shoal"
                 " deploy, which keeps the volume"
             )
+        otherwise = "if it writes there, " if self.binds else ""
         if self.restore:
-            otherwise = "if it writes there, " if self.binds else ""
             ways.append(f"{otherwise}bring the node back, or restore a backup: {self.restore}")
+        if self.is_member:
+            ways.append(
+                f"{otherwise}bring the node back, or replace this member with its program's own"
+                " commands, since an older backup can damage the cluster of the others"
+            )
         ways.append(
             f"last resort, to start with an empty volume and without the data on"
             f" {self.abandoned}: {self.abandon}"
@@ -77,12 +88,24 @@ def volume_advice(
     source = min(leaving, key=lambda node: is_lost(view.node(node)))
     volumes = [v for v, at in required.items() if source in at and not is_named_by_node(v)]
     is_readable = _answers(view.node(source))
+    is_member = not is_readable and _has_running_peer(view, spec)
     return VolumeAdvice(
         move=_move(volumes, hosts[source]) if is_readable else "",
-        restore="" if is_readable else _restore(volumes),
+        restore="" if is_readable or is_member else _restore(volumes),
         abandon=join(("docker", "service", "update", *flags, spec.name)),
         abandoned=", ".join(names),
         binds="" if is_readable else _sent_binds(spec, required),
+        is_member=is_member,
+    )
+
+
+def _has_running_peer(view: View, spec: ServiceSpec) -> bool:
+    groups = groups_of_app(view, app) if (app := app_of(spec.labels)) else ()
+    peers = (name for group in groups if spec.name in group.services for name in group.services)
+    return any(
+        task.wanted and has_started(task) and not task.ended and not is_on_down_node(view, task)
+        for peer in filter(None, map(view.service_named, peers))
+        for task in view.tasks_of_service(peer.id)
     )
 
 

@@ -5,10 +5,14 @@ from collections import Counter
 from datetime import timedelta
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from manager.apps.specs.readiness import IN_PROGRESS, update_state
+from manager.monitoring.problems.volumes import START_EMPTY, volume_actions
 from shoal.model.api.canaries import CanaryOptions
+from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus
-from shoal.model.states import TaskState
+from shoal.model.states import NodeState, TaskState
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 from tests.unit.manager.apps.placed_apps import (
@@ -16,9 +20,11 @@ from tests.unit.manager.apps.placed_apps import (
     app,
     hosts,
     loopback,
+    node_named,
     service,
     set_availability,
     volume,
+    waiting,
 )
 from tests.unit.manager.apps.test_stop_and_start import restart, stop
 from tests.unit.manager.apps.test_stored_rollouts import changing_leaders, leave
@@ -357,3 +363,38 @@ async def test_member_without_a_node_keeps_the_others_until_they_are_stopped(sho
     await shop.deploy(checked(release=2))
     assert releases(shop, KV[:2]) == "22"
     assert shop.running("kv1")
+
+
+async def lose_node_of(shop, name):
+    node = node_named(shop, hosts(shop, name).pop())
+    await shop.manager.write(Update(replace(node, state=NodeState.DOWN)))
+    await asyncio.sleep(120)
+
+
+@simulated
+async def test_version_that_never_ran_is_no_reason_to_stop_all(shop: AppCluster):
+    await shop.deploy(checked())
+    assert not (await shop.deploy(checked(image="modern"))).succeeded
+    assert "shoal app stop" not in shop.notices
+    await lose_node_of(shop, "kv2")
+    assert not (await shop.deploy(checked(release=2))).succeeded
+    assert "cannot run beside" not in shop.notices
+    assert "kv2 has no node" in shop.notices
+
+
+@simulated
+async def test_member_on_a_lost_node_is_replaced_instead_of_restored(shop: AppCluster):
+    await shop.deploy(checked())
+    await lose_node_of(shop, "kv2")
+    assert "bring the node back, or replace this member" in waiting(shop, "kv2")
+    assert "shoal volume restore" not in waiting(shop, "kv2")
+    tasks = shop.memory.tasks_of_service(shop.service("kv2").id)
+    [action] = volume_actions(shop.memory, next(t for t in tasks if t.node_id is None))
+    assert action.label == START_EMPTY
+
+
+@simulated
+async def test_backup_is_advised_once_no_member_is_left(shop: AppCluster):
+    await shop.deploy(checked(on="w1"))
+    await lose_node_of(shop, "kv2")
+    assert "shoal volume restore shop_kv2" in waiting(shop, "kv2")
