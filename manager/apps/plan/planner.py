@@ -47,6 +47,7 @@ from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.apps.volumes.bind_volumes import record_changes
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
+from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.store.commit import fold
 from manager.store.draft import Draft
@@ -215,6 +216,7 @@ class Planner:
         self._steps: dict[str, ServiceStep] = {}
         self._refusals: list[str] = []
         self._addresses = PlannedAddresses()
+        self._members: set[str] | None = None
 
     def plan(self) -> DeployPlan:
         """Return the plan. Raises `InvalidArgument` with a line for each error."""
@@ -342,7 +344,9 @@ class Planner:
             if action is Action.RECREATE:
                 self._apply(Delete(before))
         if self._target.deploy and not isinstance(self._target.intent, Restore):
-            spec = with_update_defaults(self._view, with_shared_volumes(spec), before)
+            spec = with_update_defaults(
+                self._view, with_shared_volumes(spec), before, is_member=self._is_member(spec)
+            )
             if service.spec.update_config is None:
                 spec = with_stop_first(spec, self._addresses.full_networks)
         elif self._target.restores and before is not None:
@@ -363,6 +367,16 @@ class Planner:
             depends_on=service.depends_on,
             credentials=self._target.intent.credentials.get(spec.name, ""),
         )
+
+    def _is_member(self, spec: ServiceSpec) -> bool:
+        if self._members is None:
+            app = self._target.app
+            specs = {s.spec.name: s.spec for s in self._view.services_of_app(app.name)}
+            specs |= {name: service.spec for name, service in app.services.items()}
+            kept = (one for name, one in specs.items() if name not in self._target.removed)
+            groups = groups_of_specs(self._view, kept, self._target.config_contents)
+            self._members = {name for group in groups for name in group.services}
+        return spec.name in self._members
 
     def _plan_network_sizes(self) -> tuple[str, ...]:
         """Plan growth of undersized networks; return the existing ones that grow."""

@@ -52,6 +52,12 @@ class Target(Struct, frozen=True, kw_only=True):
         return self.intent if isinstance(self.intent, Deploy) else None
 
     @property
+    def config_contents(self) -> dict[str, bytes]:
+        """The contents of the configs that it brings, by name."""
+        own = (config for payloads in self.own_payloads.values() for config in payloads.configs)
+        return {config.name: config.data for config in (*own, *self.app.configs)}
+
+    @property
     def forced(self) -> tuple[str, ...]:
         """The services whose tasks are replaced even if unchanged."""
         return self.intent.forced if isinstance(self.intent, Deploy | Fix) else ()

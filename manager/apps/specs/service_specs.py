@@ -21,6 +21,7 @@ from shoal.model.defaults import (
     mode_of,
     replicas_of,
     restart_rule,
+    update_rule,
 )
 from shoal.model.endpoint_options import has_fixed_address
 from shoal.model.errors import InvalidArgument
@@ -138,11 +139,19 @@ def with_shared_volumes(spec: ServiceSpec) -> ServiceSpec:
     return replace(spec, labels={SHARE_VOLUMES: "true", **spec.labels})
 
 
-def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None) -> ServiceSpec:
-    """Default to zero-downtime updates with automatic rollback on failure."""
+def with_update_defaults(
+    view: View, spec: ServiceSpec, present: Service | None, *, is_member: bool = False
+) -> ServiceSpec:
+    """Default to zero-downtime updates with automatic rollback on failure.
+
+    Two tasks of a cluster's member would have one identity, so it stops first. A member from
+    before 0.4 keeps its order for as long as it keeps its tasks.
+    """
     if is_job(spec) or spec.update_config is not None:
         return spec
     order = UpdateOrder.START_FIRST if can_overlap(spec) else UpdateOrder.STOP_FIRST
+    if is_member and not is_on(spec.labels, OVERLAP) and not _stays_start_first(spec, present):
+        order = UpdateOrder.STOP_FIRST
 
     def config(action: FailureAction) -> UpdateConfig:
         return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
@@ -158,6 +167,12 @@ def with_update_defaults(view: View, spec: ServiceSpec, present: Service | None)
             update = one_off
     rollback = spec.rollback_config or config(FailureAction.PAUSE)
     return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def _stays_start_first(spec: ServiceSpec, present: Service | None) -> bool:
+    if present is None or update_rule(present.spec).order is UpdateOrder.STOP_FIRST:
+        return False
+    return compare_specs(present.spec, spec)[0]
 
 
 def keeping_one_off(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:

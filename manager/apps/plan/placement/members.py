@@ -73,9 +73,7 @@ def with_groups(
     view: View, target: Target, members: Sequence[Member]
 ) -> tuple[list[Member], tuple[MemberGroup, ...]]:
     """Return the services with the names of their member groups, and those groups."""
-    own = (config for payloads in target.own_payloads.values() for config in payloads.configs)
-    configs = {config.name: config.data for config in (*own, *target.app.configs)}
-    groups = groups_of_specs(view, (member.spec for member in members), configs)
+    groups = groups_of_specs(view, (member.spec for member in members), target.config_contents)
     names = {service: group.name for group in groups for service in group.services}
     return [replace(member, group=names.get(member.name, "")) for member in members], groups
 

@@ -4,9 +4,11 @@ import asyncio
 from collections import Counter
 from datetime import timedelta
 from itertools import pairwise
+from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from manager.apps.plan.planner import Planner
 from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.monitoring.problems.volumes import START_EMPTY, volume_actions
 from shoal.model.api.canaries import CanaryOptions
@@ -398,3 +400,31 @@ async def test_backup_is_advised_once_no_member_is_left(shop: AppCluster):
     await shop.deploy(checked(on="w1"))
     await lose_node_of(shop, "kv2")
     assert "shoal volume restore shop_kv2" in waiting(shop, "kv2")
+
+
+def orders(shop, names=KV):
+    specs = [shop.service(name).spec for name in names]
+    return {config.order for s in specs for config in (s.update_config, s.rollback_config)}
+
+
+@simulated
+async def test_members_without_volumes_stop_first(shop: AppCluster):
+    await shop.deploy(app(**members(data=False), web=service(image="web")))
+    assert (orders(shop), orders(shop, ["web"])) == ({"stop-first"}, {"start-first"})
+    assert not (await shop.deploy(app(**members(data=False)))).changed
+    await shop.deploy(app(kv1=members(data=False, release=2)["kv1"]))
+    assert orders(shop) == {"stop-first"}
+    own = {"update_config": {"order": "start-first"}}
+    await shop.deploy(app(**members(data=False, deploy=own)))
+    assert shop.service("kv1").spec.update_config.order == "start-first"
+
+
+@simulated
+async def test_running_members_become_stop_first_with_their_next_tasks(shop: AppCluster):
+    with patch.object(Planner, "_is_member", return_value=False):  # as before 0.4
+        await shop.deploy(checked(data=False))
+    assert not (await shop.deploy(checked(data=False))).changed
+    assert orders(shop) == {"start-first"}
+    seen = watch_running(shop)
+    await shop.deploy(checked(data=False, release=2))
+    assert (orders(shop), fewest(seen)) == ({"stop-first"}, 2)
