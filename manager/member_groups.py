@@ -1,11 +1,16 @@
 """The member groups of an app, from the cluster's services and configs. Pure."""
 
+from collections import deque
 from collections.abc import Iterable, Mapping
 
 from manager.view import View
 from shoal.model.apps.member_groups import MemberGroup, member_groups
 from shoal.model.ids import ConfigID
 from shoal.model.spec.service import ServiceSpec
+
+_Input = tuple[list[ServiceSpec], dict[str, bytes]]
+_recent = deque[tuple[_Input, tuple[MemberGroup, ...]]](maxlen=32)
+"""Scanning a large app takes over 100 ms, and the scheduler asks in each pass."""
 
 
 def groups_of_app(view: View, app: str) -> tuple[MemberGroup, ...]:
@@ -17,9 +22,15 @@ def groups_of_specs(
     view: View, specs: Iterable[ServiceSpec], unwritten: Mapping[str, bytes] | None = None
 ) -> tuple[MemberGroup, ...]:
     """Return the member groups among an app's specs. `unwritten` has new configs by name."""
-    specs, contents = list(specs), dict[str, bytes]()
+    specs, contents = sorted(specs, key=lambda spec: spec.name), dict[str, bytes]()
     for container in filter(None, (spec.task_template.container_spec for spec in specs)):
         for reference in container.configs:
             if config := view.config(ConfigID(reference.config_id)):
                 contents[reference.config_name] = config.data
-    return member_groups(specs, {**contents, **(unwritten or {})})
+    given = (specs, {**contents, **(unwritten or {})})
+    for known, groups in tuple(_recent):
+        if known == given:
+            return groups
+    groups = member_groups(*given)
+    _recent.appendleft((given, groups))
+    return groups

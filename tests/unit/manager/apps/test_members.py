@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from manager.apps.plan.planner import Planner
 from manager.apps.specs.readiness import IN_PROGRESS, update_state
+from manager.member_groups import groups_of_app
 from manager.monitoring.problems.volumes import START_EMPTY, volume_actions
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus
 from shoal.model.states import NodeState, TaskState
-from tests.unit.manager.apps.app_cluster import AppCluster, simulated
+from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
 from tests.unit.manager.apps.placed_apps import (
     ALL,
@@ -428,3 +429,12 @@ async def test_running_members_become_stop_first_with_their_next_tasks(shop: App
     seen = watch_running(shop)
     await shop.deploy(checked(data=False, release=2))
     assert (orders(shop), fewest(seen)) == ({"stop-first"}, 2)
+
+
+@simulated
+async def test_settings_are_scanned_again_only_after_a_change(shop: AppCluster):
+    await shop.deploy(checked())
+    groups = groups_of_app(shop.memory, APP)
+    assert groups_of_app(shop.memory, APP) is groups
+    await shop.deploy(checked(**NO_GROUP))
+    assert not groups_of_app(shop.memory, APP)
