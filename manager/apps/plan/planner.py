@@ -54,6 +54,7 @@ from manager.store.draft import Draft
 from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from manager.view import View, is_stopped
+from shoal.model.apps.member_groups import certain_members
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.scale import are_same_specs
@@ -375,7 +376,7 @@ class Planner:
             specs |= {name: service.spec for name, service in app.services.items()}
             kept = (one for name, one in specs.items() if name not in self._target.removed)
             groups = groups_of_specs(self._view, kept, self._target.config_contents)
-            self._members = {name for group in groups for name in group.services}
+            self._members = {name for g in groups for name in certain_members(g, specs)}
         return spec.name in self._members
 
     def _plan_network_sizes(self) -> tuple[str, ...]:

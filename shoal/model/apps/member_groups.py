@@ -103,6 +103,12 @@ def member_groups(
     return tuple(group for group in groups if len(group.services) > 1)
 
 
+def certain_members(group: MemberGroup, specs: Mapping[str, ServiceSpec]) -> list[str]:
+    """Return those that are declared or have a namesake; others may be roles of a web app."""
+    stems = Counter(stem(specs[name]) for name in group.services)
+    return [n for n in group.services if group.is_declared or stems[stem(specs[n])] > 1]
+
+
 def can_be_member(spec: ServiceSpec) -> bool:
     return not (is_job(spec) or is_global(spec))
 

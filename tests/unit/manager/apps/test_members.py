@@ -438,3 +438,14 @@ async def test_settings_are_scanned_again_only_after_a_change(shop: AppCluster):
     assert groups_of_app(shop.memory, APP) is groups
     await shop.deploy(checked(**NO_GROUP))
     assert not groups_of_app(shop.memory, APP)
+
+
+@simulated
+async def test_roles_of_an_app_that_look_like_members_still_start_first(shop: AppCluster):
+    role = service(environment={"CLUSTER_URL": "http://web"})
+    await shop.deploy(app(web=role, worker=role))
+    assert "members of a cluster" in shop.notices
+    assert orders(shop, ["web", "worker"]) == {"start-first"}
+    role |= {"x-shoal-cluster": "app"}
+    await shop.deploy(app(web=role, worker=role), force_recreate=True)
+    assert orders(shop, ["web", "worker"]) == {"stop-first"}
