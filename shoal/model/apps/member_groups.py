@@ -29,7 +29,7 @@ from shoal.model.spec.task import ContainerSpec
 from shoal.model.stack_labels import IMAGE_LABEL
 from shoal.model.volumes.data_mounts import is_data_path
 
-_RANKS = "primary|secondary|master|slave|replica|standby|leader|follower|arbiter|seed"
+_RANKS = "primary|secondary|master|slave|replica|standby|leader|follower|arbiter|seed|source"
 _ORDINAL = re.compile(rf"[a-z]|one|two|three|four|five|node|{_RANKS}")
 _AS_SOURCE = re.compile(r"replicaof|slaveof|replicate.from|basebackup|primary_conninfo")
 _AS_PEER = re.compile(
@@ -43,8 +43,8 @@ _SETS_UP = re.compile(r"initiate|cluster\W+create|add_?node|join_cluster|addinst
 _STANDS_ALONE = re.compile(r"single-node|rs\.initiate")
 _HELPER = re.compile(r"init|setup|creat|migrat|backup|client|(\b|_)(cli|tools?)(\b|_)")
 _CLUSTER_SETTING = re.compile(
-    r"(replset(?:name)?|replica_set_(?:name|key)|patroni_scope|^scope|erlang_cookie"
-    r"|cluster[._-](?:name|id|token)|cluster[_-]enabled(?=\W+yes)|zookeeper[._]connect"
+    r"(replset(?:name)?|replica_set_(?:name|key)|patroni_scope|^scope|erlang_cookie|setcookie"
+    r"|cluster[._-]?(?:name|id|token)|cluster[_-]enabled(?=\W+yes)|zookeeper[._]connect"
     r"|replication_group_name)[\"']?[ \t=:]++[\"']?([^\s\"']+)",
     re.MULTILINE,
 )
@@ -210,6 +210,11 @@ class _Candidates:
         }
         self._stems = {name: stem(spec) for name, spec in self._specs.items()}
         self._groups = {name: {name} for name in self._specs}
+        self._replicated = {
+            self._stems[name]
+            for name in self._with_data
+            if _FOLLOWS.search(short_name(self._specs[name]).lower())
+        }
 
     def groups(self) -> list[list[ServiceSpec]]:
         by_sign = defaultdict[tuple[str, object], list[str]](list)
@@ -245,6 +250,8 @@ class _Candidates:
         app = self._app
         if self._role:
             yield self._role
+        if name in self._with_data and self._stems[name] in self._replicated:
+            yield _FOLLOWS  # a script or the user may have set up the replication
         mentions = list(app.named_by(name))
         others = frozenset(mention.service for mention in mentions) - {name}
         if others or not app.says(name, _STANDS_ALONE):

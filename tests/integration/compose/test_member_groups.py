@@ -120,6 +120,15 @@ CLUSTERS = {
         | each("reader", "image: bitnami/postgresql, environment: {MODE: slave, PG_MASTER_HOST: db}"),
         {"postgresql": "db reader"},
     ),
+    "replica that a script sets up": (
+        each("mysql-source mysql-replica stats", f"image: mysql, {DATA}"),
+        {"mysql": "mysql-replica mysql-source"},
+    ),
+    "couchdb and hazelcast": (
+        each("couch1 couch2", "image: couchdb, environment: {ERL_FLAGS: '-setcookie x'}")
+        | each("hz1 hz2", "image: hazelcast, environment: {HZ_CLUSTERNAME: dev}"),
+        {"couch": "couch1 couch2", "hz": "hz1 hz2"},
+    ),
     "mongo": (
         each("mongo1 mongo2 mongo-arbiter", f"image: mongo, {DATA}, command: '--replSet rs0'")
         | each("shard1a shard1b", f"image: mongo, {DATA}, command: '--replSet sh1'")
