@@ -18,6 +18,7 @@ from manager.apps.specs.readiness import (
     trouble_of,
     update_state,
 )
+from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.slots import (
     creation_order,
     name_of,
@@ -54,6 +55,8 @@ PORT_WAITS = {
 """How long a routed port may stay closed, by cause; otherwise the update deadline applies."""
 COPY_WAIT = timedelta(minutes=15)
 """How long nodes may work on the copies of a replicated volume that a task waits for."""
+SETUP_WAIT = timedelta(seconds=60)
+"""How long a likely job gets to exit. After the deploy, it would be restarted instead."""
 HOOK_WAIT = timedelta(minutes=10)
 """Extra time beyond the update deadline for hooks, which have no timeout of their own."""
 
@@ -120,7 +123,7 @@ class ServiceWatch:
         for task in tasks.running:  # its host's clock may be ahead or behind
             reported = max(task.status.timestamp, task.created_at)
             self._running_since.setdefault(task.id, min(reported, now))
-        monitor = update_rule(service.spec).monitor
+        monitor = self._monitor(view, service, now)
         self.is_settled = bool(job_schedule(service.spec)) or (
             tasks.is_ready
             and update_state(service) not in (*IN_PROGRESS, *PAUSED)
@@ -128,6 +131,12 @@ class ServiceWatch:
         )
         if not self.is_settled:
             self.trouble = self._failure(view, service) or self._stall(view, service, now)
+
+    def _monitor(self, view: View, service: Service, now: datetime) -> timedelta:
+        rule = update_rule(service.spec)
+        if not one_shots.is_likely(view, service, now):
+            return rule.monitor
+        return max(rule.monitor, min(SETUP_WAIT, self._timeout or rule.deadline))
 
     def node_faults(self, view: View) -> dict[str, str]:
         """Return why nodes could not start tasks during this rollout, by node name."""

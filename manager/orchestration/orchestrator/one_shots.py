@@ -4,14 +4,16 @@ The replicated and global deciders check this before they restart a task, so the
 run twice, however late the deploy notices its exit.
 """
 
+import re
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
 from manager.view import View
 from shoal.model.apps.one_shot import as_one_shot, may_run_once
-from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of
+from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
 from shoal.model.changes import Change, Decision, Group, Update
+from shoal.model.defaults import endpoint_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import JobStatus, Service
 from shoal.model.states import TaskState
@@ -19,6 +21,16 @@ from shoal.model.validate.service import check_service
 
 LONGEST_DEPLOY = timedelta(hours=1)
 """How long an unfinished app version counts as deploying; its client may have gone."""
+_SETUP = re.compile(r"init(db|iate|ializer?)?|setup|create[a-z]*|creator|migrat[a-z]+")
+
+
+def is_likely(view: View, service: Service, now: datetime) -> bool:
+    """Whether a service may still become a job, and is named like one, such as `mongo-init`."""
+    spec = service.spec
+    if not may_run_once(spec) or endpoint_of(spec).ports:
+        return False
+    words = re.findall("[a-z]+", short_name(spec).lower())
+    return any(map(_SETUP.fullmatch, words)) and _creating(view, service, now) is not None
 
 
 def conversion(view: View, service: Service, now: datetime) -> Decision | None:

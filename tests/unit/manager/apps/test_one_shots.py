@@ -157,3 +157,16 @@ async def test_restart_policy_condition_accepts_compose_restart_values(
     assert (await cluster.deploy(project(**services))).succeeded
     for word, condition in conditions.items():
         assert restart_rule(cluster.service(word.lower()).spec).condition == condition
+
+
+@simulated
+async def test_deploy_waits_for_a_new_service_named_like_a_setup(cluster: AppCluster) -> None:
+    document = project(**{"db": "db", "cluster-init": "job", "setup": "web"})
+    assert (await cluster.deploy(document)).succeeded
+    await asyncio.sleep(60)
+    assert states(cluster) == {"cluster-init": "completed", "db": "running", "setup": "running"}
+    assert task_states(cluster, "cluster-init") == [TaskState.COMPLETE]
+
+    started = cluster.manager.clock.now()
+    assert (await cluster.deploy(project(setup="web:2", initech="web"))).succeeded
+    assert (cluster.manager.clock.now() - started).total_seconds() < 30
