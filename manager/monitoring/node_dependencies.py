@@ -32,7 +32,6 @@ from shoal.model.volumes.local_volumes import local_volumes
 _FEWEST_THAT_OUTVOTE_A_LOSS = 3
 _NAMED = 5
 _THREE_MANAGERS = "run three managers"
-_NO_REPLACEMENT = Tie("without that manager no task is replaced", _THREE_MANAGERS)
 
 
 def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
@@ -49,15 +48,13 @@ def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
     command = (
         "docker node promote NODE" if can_promote else "shoal node add --manager USER@HOST"
     )
-    is_one_down = quorum_of(view).managers >= _FEWEST_THAT_OUTVOTE_A_LOSS
+    fix = _managers_fix(view)
     for node in _needed_managers(view):
         yield NodeDependency(
             node=name_of(node),
             effect=f"without the manager {name_of(node)}, nothing can be changed and no task"
             " is replaced",
-            fix="bring the other managers back"
-            if is_one_down
-            else f"{_THREE_MANAGERS}, with `{command}`",
+            fix=f"{fix}, with `{command}`" if fix == _THREE_MANAGERS else fix,
         )
     if len(ingress := ingress_nodes(view)) == 1:
         yield NodeDependency(
@@ -66,6 +63,11 @@ def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
             " ingress",
             fix="run the ingress on a second node; see `shoal ingress status`",
         )
+
+
+def _managers_fix(view: View) -> str:
+    are_enough = quorum_of(view).managers >= _FEWEST_THAT_OUTVOTE_A_LOSS
+    return "bring the other managers back" if are_enough else _THREE_MANAGERS
 
 
 def _needed_managers(view: View) -> list[Node]:
@@ -146,7 +148,7 @@ class AppDependencies:
         owners = filter(None, joined_tasks(self._view, task).values())
         ties = self._ties.of(task, node) or [t for o in owners for t in self._of(o, node)]
         if not ties and node in self._managers and not is_global(task.service_spec):
-            return [_NO_REPLACEMENT]
+            return [Tie("replacing a task needs that manager", _managers_fix(self._view))]
         return list(dict.fromkeys(ties))
 
     def _stalled(self, tasks: Sequence[Task], node: NodeID) -> Tie | None:
@@ -155,7 +157,7 @@ class AppDependencies:
             for volume in replicated(self._view, pinned_volumes(self._view, task)):
                 if volume.record.secondary == node:
                     reason = f"writes to {volume.name} wait for the copy on that manager"
-                    return Tie(reason, _THREE_MANAGERS)
+                    return Tie(reason, _managers_fix(self._view))
         return None
 
     def _spreading(self, tied: Mapping[TaskID, Sequence[Tie]], tasks: Sequence[Task]) -> Tie:

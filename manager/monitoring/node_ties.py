@@ -1,9 +1,10 @@
 """Finds what keeps a task from being replaced on another node, and the fix. Pure."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from shlex import join
 from typing import NamedTuple
 
+from manager.apps.volumes.bind_advice import is_data_file
 from manager.orchestration.scheduler.filters import demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import path_rules, pins_of
@@ -24,6 +25,7 @@ from shoal.model.volumes.copies_label import mount_obstacle, service_obstacle
 from shoal.model.volumes.local_volumes import volume_mounts
 
 _NAMED = 4
+_ADDRESS = "the IP address"
 _OWN_REPLICATION = "let the program replicate its data to a member on another node"
 
 
@@ -48,7 +50,7 @@ class NodeTies:
         ties = list(self._data(task, spec, node))
         if all(reasons := set(self._refusals(task).values())):
             why = f"no other node can run it ({first_names(sorted(reasons), _NAMED)})"
-            ties.append(Tie(why, "make a second node suitable"))
+            ties.append(Tie(why, _refusal_fix(reasons)))
         return ties
 
     def _data(self, task: Task, spec: ServiceSpec, node: NodeID) -> Iterator[Tie]:
@@ -82,7 +84,8 @@ class NodeTies:
         record = self._view.keyed(AppBinds, app_of(spec.labels))
         bound = record.volumes.items() if record is not None else ()
         fix = f"run `{join(('shoal', 'volume', 'replicate', *names))}`"
-        if files := [path for path, v in bound if v.is_file and v.name in names]:
+        files = [p for p, v in bound if v.is_file and v.name in names and not is_data_file(p)]
+        if len(files) == len(names):
             fix += f", or add :ro to {first_names(files, _NAMED)} if the app only reads it"
         return fix
 
@@ -96,12 +99,20 @@ class NodeTies:
         filters = relevant_filters(demand)
         lacking = {n: f"host path {r.path} is missing" for r in rules for n in r.lacking}
         for other, address in missing_addresses(self._view, spec).items():
-            lacking[other] = f"the IP address {address} of its port is missing"
+            lacking[other] = f"{_ADDRESS} {address} of its port is missing"
         return {
             node.id: refusal(demand, node, self._load, filters) or lacking.get(node.id, "")
             for node in self._view.nodes()
             if node.id != task.node_id
         }
+
+
+def _refusal_fix(reasons: Collection[str]) -> str:
+    if any(reason.startswith(_ADDRESS) for reason in reasons):
+        return "publish the port without that address, if it may be open on every network"
+    if all(reason.startswith("constraint ") for reason in reasons):
+        return "allow a second node in deploy.placement.constraints"
+    return "make a second node suitable"
 
 
 def _is_there(noun: str, names: Sequence[str]) -> str:

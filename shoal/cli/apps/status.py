@@ -84,7 +84,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
             "\nWithout a quorum the state of the apps is unknown. Running tasks keep running."
         )
     if status.node_dependencies is not None and (status.node_dependencies or apps):
-        print("", *map(printable, dependency_lines(status.node_dependencies)), sep="\n")
+        print("", *dependency_lines(status.node_dependencies), sep="\n")
     return int(status.down)
 
 
@@ -104,10 +104,11 @@ def dependency_lines(dependencies: Sequence[NodeDependency]) -> list[str]:
     if not dependencies:
         return ["No running service depends on a single node."]
     if len(dependencies) == 1 and not (only := dependencies[0]).app:
-        return [f"If a node is lost: {only.effect}. Fix: {only.fix}."]
+        return [printable(f"If a node is lost: {only.effect}. Fix: {only.fix}.")]
     lines = ["If a node is lost:"]
     for entry in dependencies:
-        lines += [f"  {entry.app or 'cluster'}: {entry.effect}", f"    Fix: {entry.fix}"]
+        effect = printable(f"{entry.app or 'cluster'}: {entry.effect}")
+        lines += [f"  {effect}", f"    Fix: {printable(entry.fix)}"]
     return lines
 
 

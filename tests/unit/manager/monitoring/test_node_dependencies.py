@@ -7,11 +7,14 @@ from msgspec.structs import replace
 
 from manager.monitoring.node_dependencies import AppDependencies, cluster_dependencies
 from shoal.cli.apps.status import dependency_lines
+from shoal.model.api.node_dependencies import NodeDependency
+from shoal.model.apps.project_binds import PathKind
 from shoal.model.changes import Delete, Update
 from shoal.model.objects import ManagerInfo
 from shoal.model.states import NodeState
 from tests.unit.manager.api.manager_api import manager_api
 from tests.unit.manager.apps.app_cluster import APP, simulated
+from tests.unit.manager.apps.bind_project import BindProject, Local, binding
 from tests.unit.manager.apps.placed_apps import (
     ALL,
     app,
@@ -22,6 +25,7 @@ from tests.unit.manager.apps.placed_apps import (
     set_availability,
     volume,
 )
+from tests.unit.manager.apps.test_port_placement import LAN, give, on
 
 
 def members(**options):
@@ -111,6 +115,50 @@ async def test_task_on_a_manager_that_the_quorum_needs_is_not_replaced(shop):
     assert [(d.node, d.services, d.fix) for d in found] == [
         (node, ("web",), "run three managers")
     ]
+
+
+@simulated
+async def test_three_managers_are_not_advised_while_one_of_three_is_down(shop):
+    await promote_worker(shop)
+    await shop.deploy(app(web=service()))
+    lost = min(set(ALL) - hosts(shop, "web") - {"m1"})
+    await shop.manager.write(Update(replace(node_named(shop, lost), state=NodeState.DOWN)))
+    assert {d.fix for d in AppDependencies(shop.memory).of(APP)} == {
+        "bring the other managers back"
+    }
+
+
+@simulated
+async def test_read_only_is_advised_only_if_it_frees_the_service(shop):
+    await promote_worker(shop)
+    project = BindProject(shop)
+    project.folder = {
+        f"./{name}": Local(kind=PathKind.FILE) for name in ("a.conf", "b.conf", "c.db")
+    }
+    await project.deploy(
+        app(
+            a=binding("./a.conf:/a"),
+            b=binding("./b.conf:/b", "data:/data"),
+            c=binding("./c.db:/c"),
+        )
+    )
+    found = AppDependencies(shop.memory).of(APP)
+    assert [d.services for d in found if ":ro" in d.fix] == [("a",)]
+
+
+@simulated
+async def test_fix_names_the_address_or_the_constraint(shop):
+    await promote_worker(shop)
+    give(shop, LAN, "w1")
+    await shop.deploy(app(dns=service(ports=on(LAN)), web=service(on="w1")))
+    dns, web = AppDependencies(shop.memory).of(APP)
+    assert dns.fix.startswith("publish the port without that address")
+    assert "deploy.placement.constraints" in web.fix
+
+
+def test_fixes_are_printed_below_their_entries():
+    entry = NodeDependency(node="m1", app="a\x1b", effect="web stops", fix="wait\n")
+    assert dependency_lines([entry])[1:] == ["  a\\x1b: web stops", "    Fix: wait"]
 
 
 @simulated
