@@ -13,6 +13,7 @@ from tests.e2e.manual.pages import comparable
          " ✔ Service b  Started  12.3s\n ✔ Service a  Started  0.0s"),
         ("wrote 12 KiB at 2026-03-02 09:14 UTC", "wrote 1.2 MiB at 2027-01-01 00:00 UTC"),
         (" ✔ Volume a_data  Created  on m3  0.0s", " ✔ Volume a_data  Created  on w1  0.0s"),
+        ("volume   a_data  create  on w1; from", "volume   a_data  create  on w2; from"),
         ("  notes: db stops without m3, because", "  notes: db stops without m1, because"),
     ],
 )  # fmt: skip

@@ -39,7 +39,7 @@ _VARYING = {
     r"\b\d+ keys\b": "KEYS",
     r"^(\S+) on [mw]\d:": r"\1 on NODE:",
     r"(?i:(volume \S+|\w+_data)( on)? +[mw]\d\b)": r"\1 on NODE",
-    r"(Volume \S+ +\w+ +on|stops? without) [mw]\d\b": r"\1 NODE",
+    r"([Vv]olume +\S+ +\w+ +on|stops? without) [mw]\d\b": r"\1 NODE",
     r"\b\d{8}-\d{6}\b|\bshoal-[a-z]{12}(?=-DATE)|\bshoal-ID(?=-DATE)": "BACKUP",
     r"192\.0\.2\.\d+(, 192\.0\.2\.\d+)+": "NODE ADDRESSES",
     r"\b(10|172)\.\d+\.\d+\.\d+\b": "IP",
