@@ -26,7 +26,7 @@ from shoal.model.apps.sent_files import (
     group_of,
     is_text,
 )
-from shoal.model.volumes.database_files import Databases
+from shoal.model.volumes.database_files import SQLITE_HEADER, Databases
 
 _MAX_SMALL_BYTES = 32 << 20
 """Small files are read even if size and time are unchanged, up to this total."""
@@ -129,11 +129,16 @@ class _Folder:
         return None
 
     def is_text(self, entry: Entry) -> bool:
+        start = self.start(entry)
+        return start is not None and is_text(start)
+
+    def start(self, entry: Entry) -> bytes | None:
+        """Return the first bytes of a regular file."""
         with suppress(OSError):
             if stat.S_ISREG(entry.mode):
                 with open(self._source.path_of(entry.name), "rb") as file:
-                    return is_text(file.read(SNIFFED_BYTES))
-        return False
+                    return file.read(SNIFFED_BYTES)
+        return None
 
 
 class Comparison:
@@ -196,22 +201,27 @@ class Comparison:
     ) -> None:
         edits, name = self._edits, file.path
         if digest == file.digest or (digest and digest == file.present):
-            is_in_volume = not file.is_changed or digest == file.present
-            if is_in_volume and not is_tracked:
+            # A download of the app's version would count as sent, and a rollback would undo it.
+            if not (file.is_changed or is_tracked):
                 # Otherwise a file that was taken out of Git would be deleted.
-                is_released = file.is_tracked and self._git_files and not file.is_changed
+                is_released = file.is_tracked and self._git_files
                 (self._sent if is_released else self._unchanged)[name] = entry
         elif file.is_changed:
-            edits.conflicts.add(name)
+            self._keep_back(name, entry)
         elif is_tracked:
             self._edited_tracked.add(name)
         elif _is_of_app(name, copy) and not entry.link and not self._folder.is_text(entry):
-            edits.conflicts.add(
-                name
-            )  # probably one file of a database that Shoal does not know
+            self._keep_back(name, entry)  # it may belong to a database that Shoal does not know
         else:
             edits.replaced.add(name)
             self._sent[name] = entry
+
+    def _keep_back(self, name: str, entry: Entry) -> None:
+        """Report a conflict; not for a database, which its advice would overwrite."""
+        if (self._folder.start(entry) or b"").startswith(SQLITE_HEADER):
+            self._edits.compared.discard(name)
+        else:
+            self._edits.conflicts.add(name)
 
     def _add_new_files(self) -> None:
         """Add small text files that are like sent ones, where the app writes none like them."""

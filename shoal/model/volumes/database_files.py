@@ -44,6 +44,7 @@ _SUFFIXES = (
     *(".mdf", ".ndf", ".ldf", ".mv.db", ".trace.db", ".couch"),
 )
 MARKER_NAMES = frozenset(name for names in (*_MARKERS, *_WEAK_MARKERS) for name in names)
+SQLITE_HEADER = b"SQLite format 3\0"
 _JOURNALS = ("-wal", "-shm", "-journal", ".wal")  # SQLite and DuckDB
 
 

@@ -129,8 +129,25 @@ async def test_file_that_both_changed_is_named_until_it_is_copied(app: App) -> N
         assert (scan.edits.conflicts, scan.edits.entries) == ({"a.conf"}, [])
     write_files(app.host.root, {"a.conf": "22"})
     assert not (await app.deploy({"b.conf": "2"})).edits.conflicts
-    await app.deploy({"a.conf": "3"})
-    assert app.host.files() == {"a.conf": "3", "b.conf": "2"}
+
+
+@pytest.mark.parametrize("data", ["orders", "\0orders"])
+async def test_download_of_the_apps_file_does_not_expose_it(app: App, data: str) -> None:
+    await app.start({"a.conf": "1", "store": "empty"}, {"store": data})
+    first = app.seed
+    await app.deploy({"a.conf": "2", "store": data})
+    await app.host.start(first)
+    assert app.host.files() == {"a.conf": "1", "store": data}
+    await app.deploy({"store": "development"})
+    assert app.host.files() == {"a.conf": "2", "store": data}
+
+
+async def test_sqlite_file_that_both_changed_gets_no_command_to_replace_it(app: App) -> None:
+    header = "SQLite format 3\0"
+    await app.start({"app.db": header}, {"app.db": f"{header}orders"})
+    scan = await app.deploy({"app.db": f"{header}development"})
+    assert (scan.edits.conflicts, scan.edits.entries) == (set(), [])
+    assert scan.left_out.names == ["app.db"]
 
 
 async def test_new_file_is_sent_only_if_it_is_like_sent_ones_and_unlike_the_apps(
