@@ -2,6 +2,8 @@
 
 import json
 import os
+import re
+import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -130,16 +132,20 @@ def test_edits_reach_a_written_volume_without_git(folder: Folder) -> None:
     write_files(folder.path, dict.fromkeys(names, "2"))
     output = folder.shoal("deploy")
     assert "replaces ./config/a.conf in volume" in output
-    assert "docker cp ./config/b.conf CONTAINER:/config/b.conf" in output
-    assert "docker exec -i CONTAINER tee /single <./single" in output
     show = "grep -h . /config/*.conf /config/pg/PG_VERSION /single"
     assert folder.run(show).split() == ["2", "app", "1", "app"]
     again = folder.shoal("deploy")
     assert "No changes:" in again
     assert "./config/b.conf: not sent" in again
-    container, docker = folder.container(), partial(folder.cluster.docker, "m1")
-    docker("cp", str(folder.path / "config/b.conf"), f"{container}:/config/b.conf")
-    docker("exec", "-i", container, "tee", "/single", stdin="2")
+    for command in re.findall(r"`shoal (.*?)`", again):
+        subprocess.run(
+            f"{shlex.join(folder.cluster.shoal)} {command}",
+            shell=True,
+            cwd=folder.path,
+            env={**os.environ, "DOCKER_HOST": folder.cluster.hosts["m1"]["docker_host"]},
+            timeout=120,
+            check=True,
+        )
     assert "warning" not in folder.shoal("deploy")
     folder.shoal("rollback", APP)
     assert folder.run(show).split() == ["1", "2", "1", "2"]

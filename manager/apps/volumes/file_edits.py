@@ -17,6 +17,7 @@ from manager.view import View
 from shoal.model.apps.project_binds import BindRoot, content_digest
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.sent_files import FileNames
+from shoal.model.apps.versions import short_name
 from shoal.model.capabilities import Capability
 from shoal.model.formats.wording import first_names
 
@@ -86,29 +87,35 @@ def unsent_warnings(
             f" to volume {root.volume.name}. Deploy again to send those that you have edited"
         )
     if (conflicts := local.report.conflicts).first:
-        path = _project_path(root, conflicts.first[0])
-        command = _replacing_command(path, root, services, mounts)
-        yield (
+        text = (
             f"{_names(root, conflicts)}: not sent, to keep what the app wrote in volume"
-            f" {root.volume.name}. To replace the app's version, which is then lost, run"
-            f" `{command}` and restart the service. Never do that to a database's files"
+            f" {root.volume.name}"
         )
+        path = _project_path(root, conflicts.first[0])
+        if commands := _replacing_commands(path, root, services, mounts):
+            text += (
+                f". To replace the app's version, which is then lost, run {commands}."
+                " Never do that to a database's files"
+            )
+        yield text
 
 
-def _replacing_command(
+def _replacing_commands(
     path: str, root: Root, services: Iterable[AppService], mounts: BindMounts
 ) -> str:
+    """`docker cp` needs a container's ID, and cannot replace a mount point."""
     for service in services:
         for bind in service.binds:
             rest = path_below(path, bind.path)
             is_usable = not bind.read_only and mounts.layout.root_of(bind.path) == root.path
             if rest is not None and is_usable:
                 target = quote(posixpath.normpath(posixpath.join(bind.target, rest)))
-                if rest:
-                    return f"docker cp {quote(path)} CONTAINER:{target}"
-                # `docker cp` cannot replace a mount point.
-                return f"docker exec -i CONTAINER tee {target} <{quote(path)} >/dev/null"
-    return f"docker cp {quote(path)} CONTAINER:PATH"
+                name = f"{mounts.app}/{short_name(service.spec)}"
+                return (
+                    f"`shoal exec -T {name} tee {target} <{quote(path)} >/dev/null` and"
+                    f" `shoal app restart {name}`"
+                )
+    return ""
 
 
 def left_out_again(root: Root) -> Iterator[str]:

@@ -56,7 +56,8 @@ async def test_conflict_is_a_warning_even_without_changes(shop: AppCluster) -> N
     app.folder = {"./config": Local(report=EditReport(conflicts=ONE))}
     assert not (await app.deploy(CONFIG)).changed
     assert "warning: ./config/app.conf: not sent" in shop.notices
-    assert "docker cp ./config/app.conf CONTAINER:/etc/app/app.conf" in shop.notices
+    assert "`shoal exec -T shop/web tee /etc/app/app.conf <./config/app.conf " in shop.notices
+    assert "`shoal app restart shop/web`" in shop.notices
 
 
 @simulated
