@@ -89,7 +89,8 @@ def with_placement(
             continue
         rule = rules[member.name][need.path] = outcome.rule
         is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
-        is_new &= bool(is_data_path(need.path) or rule.nodes or rule.lacking or need.creatable)
+        differs = rule.nodes or rule.lacking or need.creatable or need.expected
+        is_new &= bool(differs or is_data_path(need.path))
         paths.append(PathLine(short_name(member.spec), need.path, outcome.line, is_new))
     if refusals:
         raise InvalidArgument.listing(refusals)
