@@ -76,7 +76,7 @@ def _values(kind: Any) -> st.SearchStrategy[Any]:
 
 @pytest.mark.parametrize(("model", "message"), ROOTS)
 # slow value generation depends on the machine, not on the converter
-@settings(suppress_health_check=[HealthCheck.too_slow])
+@settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.data())
 def test_values_round_trip_through_protobuf(
     model: type[msgspec.Struct], message: type[Message], data: st.DataObject
