@@ -20,7 +20,7 @@ from manager.backup.volumes.status import (
 )
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_advice import has_running_peer, is_lost
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
@@ -185,9 +185,13 @@ def _failing(app: str, volumes: Sequence[VolumeBackup]) -> Problem:
 
 
 def recovery_of(view: View, services: Iterable[str], now: datetime) -> Recovery:
-    """Offer a restore for each of these services' apps that has backups of lost volumes."""
-    names = set(services)
-    apps = {app_of(s.spec.labels) for s in map(view.service_named, names) if s is not None}
+    """Offer a restore for each of these services' apps that has backups of lost volumes.
+
+    The member of a running cluster gets none: its old state could damage the others.
+    """
+    found = filter(None, map(view.service_named, services))
+    specs = [service.spec for service in found if not has_running_peer(view, service.spec)]
+    names, apps = {spec.name for spec in specs}, {app_of(spec.labels) for spec in specs}
     covered: set[str] = set()
     offers = []
     for app in sorted(apps - {""}):

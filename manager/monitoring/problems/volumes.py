@@ -16,6 +16,10 @@ from shoal.model.objects import Task
 from shoal.model.volumes.locations import OutdatedCopy
 
 START_EMPTY = "Start elsewhere with an empty volume"
+_REPLACE_MEMBER = (
+    "If the node is gone for good, remove this member with its program's own commands, and"
+    " start it elsewhere with an empty volume"
+)
 _SHOWN_FOR = timedelta(days=7)
 
 
@@ -42,7 +46,8 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if advice.restore:
         label = f"Restore volume {listed(required)} from a backup"
         yield Action(label=label, command=advice.restore)
-    yield Action(label=START_EMPTY, command=advice.abandon)
+    label = _REPLACE_MEMBER if advice.is_member else START_EMPTY
+    yield Action(label=label, command=advice.abandon)
 
 
 def left_behind(view: View, facts: Facts) -> Iterator[Problem]:

@@ -88,7 +88,7 @@ def volume_advice(
     source = min(leaving, key=lambda node: is_lost(view.node(node)))
     volumes = [v for v, at in required.items() if source in at and not is_named_by_node(v)]
     is_readable = _answers(view.node(source))
-    is_member = not is_readable and _has_running_peer(view, spec)
+    is_member = not is_readable and has_running_peer(view, spec)
     return VolumeAdvice(
         move=_move(volumes, hosts[source]) if is_readable else "",
         restore="" if is_readable or is_member else _restore(volumes),
@@ -99,7 +99,8 @@ def volume_advice(
     )
 
 
-def _has_running_peer(view: View, spec: ServiceSpec) -> bool:
+def has_running_peer(view: View, spec: ServiceSpec) -> bool:
+    """Whether the service is a member of a cluster that still runs."""
     groups = groups_of_app(view, app) if (app := app_of(spec.labels)) else ()
     peers = (name for group in groups if spec.name in group.services for name in group.services)
     return any(

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.apps.plan.planner import Planner
 from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.member_groups import groups_of_app
-from manager.monitoring.problems.volumes import START_EMPTY, volume_actions
+from manager.monitoring.problems.volumes import volume_actions
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Update
 from shoal.model.objects import TaskStatus
@@ -393,7 +393,7 @@ async def test_member_on_a_lost_node_is_replaced_instead_of_restored(shop: AppCl
     assert "shoal volume restore" not in waiting(shop, "kv2")
     tasks = shop.memory.tasks_of_service(shop.service("kv2").id)
     [action] = volume_actions(shop.memory, next(t for t in tasks if t.node_id is None))
-    assert action.label == START_EMPTY
+    assert "remove this member with its program's own commands" in action.label
 
 
 @simulated

@@ -188,6 +188,20 @@ async def test_card_of_lost_node_restores_only_its_volumes_for_good(apps) -> Non
 
 
 @simulated
+async def test_card_of_lost_node_offers_no_restore_for_the_member_of_a_cluster(apps) -> None:
+    project = app_with("db", "files")
+    for service in project["services"].values():
+        service["x-shoal-cluster"] = "kv"
+    await changed_since_backup(apps, project)
+    lost = next(n for n in map(apps.home, ("shop_db", "shop_files")) if n != NODES["m1"])
+    await apps.set_up(lost, is_up=False)
+    await asyncio.sleep(MINUTE)
+    card = apps.problems()[f"host/{lost}"]
+    assert "restore" not in repr(card)
+    assert "remove this member" in card.actions[1].label
+
+
+@simulated
 async def test_service_of_removed_node_has_the_restore_as_its_action(apps) -> None:
     await apps.manager.write(Delete(apps.memory.node(await lose_database_node(apps))))
     await asyncio.sleep(MINUTE)
