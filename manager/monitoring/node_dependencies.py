@@ -167,7 +167,7 @@ class AppDependencies:
         }
         users = Counter(name for names in volumes.values() for name in names)
         taken, moves = {task.node_id for task in tasks}, list[str]()
-        for task in [task for task in tasks if task.id in tied][1:]:
+        for task in reversed([task for task in tasks if task.id in tied][1:]):  # as a plan does
             own = pinned_volumes(self._view, task)
             free = [n for n in self._ties.other_nodes(task) if n not in taken]
             if free and own and all(users[name] == 1 for name in own):
@@ -179,7 +179,7 @@ class AppDependencies:
         if len(tied) == 1:
             fix = "bring the other members back"
         elif moves:
-            fix = "run " + ", then ".join(f"`{move}`" for move in moves)
+            fix = "run " + ", then ".join(f"`{move}`" for move in reversed(moves))
         return Tie(f"it runs {len(tied)} of them", fix, tuple(users))
 
     def _dependency(self, app: str, loss: _Loss, unit: Sequence[Service]) -> NodeDependency:

@@ -172,7 +172,7 @@ async def test_members_count_only_if_one_node_has_their_majority(shop):
     move = "shoal volume move"
     assert lines(shop)[1:] == [
         "  shop: kv1, kv2, kv3 lose their majority without w1, because it runs 3 of them",
-        f"    Fix: run `{move} shop_kv2 --to m1`, then `{move} shop_kv3 --to m2`",
+        f"    Fix: run `{move} shop_kv2 --to m2`, then `{move} shop_kv3 --to m1`",
     ]
 
     spread = {
