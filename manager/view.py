@@ -31,6 +31,7 @@ from shoal.model.objects import (
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole
 from shoal.model.take_over import PENDING, PendingTakeOver
@@ -223,6 +224,11 @@ def manager_contacts(view: View, me: NodeID, *, prefer_public: bool) -> list[str
 def is_returning(node: Node) -> bool:
     """Whether the node was a manager before a restore, and has not yet rejoined."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER
+
+
+def is_shutting_down(view: View, node: NodeID) -> bool:
+    """Whether a node is about to shut down in an orderly way, or has done so and is still off."""
+    return view.keyed(NodeShutdown, node) is not None
 
 
 def is_stopped(view: View, service: Service) -> bool:
