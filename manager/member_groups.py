@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from manager.view import View
 from shoal.model.apps.member_groups import MemberGroup, member_groups
+from shoal.model.apps.versions import app_of
 from shoal.model.ids import ConfigID
 from shoal.model.spec.service import ServiceSpec
 
@@ -16,6 +17,12 @@ _recent = deque[tuple[_Input, tuple[MemberGroup, ...]]](maxlen=32)
 def groups_of_app(view: View, app: str) -> tuple[MemberGroup, ...]:
     """Return the member groups among the services that an app has now."""
     return groups_of_specs(view, (service.spec for service in view.services_of_app(app)))
+
+
+def group_of(view: View, spec: ServiceSpec) -> MemberGroup | None:
+    """Return the group of which a service is a member."""
+    groups = groups_of_app(view, app) if (app := app_of(spec.labels)) else ()
+    return next((group for group in groups if spec.name in group.services), None)
 
 
 def groups_of_specs(

@@ -227,7 +227,7 @@ def is_returning(node: Node) -> bool:
 
 
 def is_shutting_down(view: View, node: NodeID) -> bool:
-    """Whether a node is about to shut down in an orderly way, or has done so and is still off."""
+    """Whether a node is shutting down in an orderly way, or has done so and is still off."""
     return view.keyed(NodeShutdown, node) is not None
 
 

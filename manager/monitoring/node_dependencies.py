@@ -6,7 +6,6 @@ problem: it sends no alert, because a cluster may depend on a node on purpose.
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from shlex import join
 from typing import NamedTuple
 
 from manager.ingress.traefik_service import ingress_nodes
@@ -16,6 +15,7 @@ from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.orchestration.orchestrator.slots import creation_order, name_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.replicas import is_asleep
 from manager.sidecars import joined_tasks
@@ -170,11 +170,10 @@ class AppDependencies:
         for task in reversed([task for task in tasks if task.id in tied][1:]):  # as a plan does
             own = pinned_volumes(self._view, task)
             free = [n for n in self._ties.other_nodes(task) if n not in taken]
-            if free and own and all(users[name] == 1 for name in own):
+            node = self._view.node(task.node_id) if task.node_id else None
+            if node and free and own and all(users[name] == 1 for name in own):
                 taken.add(target := min(free, key=self._names.__getitem__))
-                moves.append(
-                    join(("shoal", "volume", "move", *own, "--to", self._names[target]))
-                )
+                moves.append(move_command(self._view, own, node, self._names[target]))
         fix = "give each member a node, and volumes, of its own"
         if len(tied) == 1:
             fix = "bring the other members back"

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from shlex import quote
 
 from manager.apps.specs.service_risks import adopted_paths
-from manager.member_groups import groups_of_app
+from manager.member_groups import group_of
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
@@ -18,7 +18,7 @@ from manager.replication.status import why_no_failover
 from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.model.apps.risks import RiskKind, RiskyChange
-from shoal.model.apps.versions import app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import abandoned_hosts
@@ -47,9 +47,7 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
 
 def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) -> str:
     """Say what to do. The member of a cluster is not sent to the node of another one."""
-    groups = groups_of_app(view, app) if (app := app_of(service.spec.labels)) else ()
-    group = next((group for group in groups if service.spec.name in group.services), None)
-    if group is None:
+    if (group := group_of(view, service.spec)) is None:
         return _how_to_move(view, volumes, node, "NODE")
     tasks = live_tasks(view, group.services)
     here = {task.service_spec.name for task in tasks if task.node_id == node.id}

@@ -13,7 +13,7 @@ from manager.backup.volumes.coverage import written_host_paths
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.view import View, is_stopped, managers_in
+from manager.view import View, awaits_take_over, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
@@ -30,7 +30,6 @@ from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
 from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
-from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore
 from shoal.model.volumes.locations import VolumeClaim
 
@@ -48,7 +47,7 @@ def recreation_status(
     coming = {image.owner for image in images if image.digest in stored}
     restoring = {restore.app for restore in view.all_keyed(AppRestore) if not restore.has_ended}
     plain = _without_second_copy(view, record)
-    replicates = len(list(view.nodes())) >= COPIES and view.keyed(PendingTakeOver, PENDING)
+    replicates = len(list(view.nodes())) >= COPIES and awaits_take_over(view)
     lacked = _images_of_idle_services(view)
     gone = sorted({image.owner for image in without_copy(view, images) if image.name in lacked})
     return RecreationStatus(

@@ -5,12 +5,11 @@ from collections.abc import Collection, Mapping, Sequence
 from shlex import join, quote
 from typing import NamedTuple
 
-from manager.member_groups import groups_of_app
+from manager.member_groups import group_of
 from manager.orchestration.scheduler.volume_claims import can_abandon, has_started
 from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
-from shoal.model.apps.versions import app_of
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
@@ -101,8 +100,7 @@ def volume_advice(
 
 def has_running_peer(view: View, spec: ServiceSpec) -> bool:
     """Whether the service is a member of a cluster that still runs."""
-    groups = groups_of_app(view, app) if (app := app_of(spec.labels)) else ()
-    peers = (name for group in groups if spec.name in group.services for name in group.services)
+    peers = group.services if (group := group_of(view, spec)) else ()
     return any(
         task.wanted and has_started(task) and not task.ended and not is_on_down_node(view, task)
         for peer in filter(None, map(view.service_named, peers))
