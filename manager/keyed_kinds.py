@@ -65,7 +65,7 @@ from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.rollouts import AppRollout, RolloutCheck
-from shoal.model.shutdowns import NodeShutdown
+from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.take_over import PendingTakeOver, TakenOver
 from shoal.model.unfinished_restores import UnfinishedRestore
@@ -162,6 +162,7 @@ KINDS = (
     Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
     Kind(NodeReplication, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeMachine, Owner.NODE, Lifetime.OWNER),
     Kind(NodeShutdown, Owner.NODE, Lifetime.OWNER),
     Kind(NodeAddresses, Owner.NODE, Lifetime.CUSTOM),
     Kind(ConstraintWaivers, Owner.NODE, Lifetime.CUSTOM),

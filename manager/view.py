@@ -31,7 +31,7 @@ from shoal.model.objects import (
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
-from shoal.model.shutdowns import NodeShutdown
+from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole
 from shoal.model.take_over import PENDING, PendingTakeOver
@@ -224,6 +224,12 @@ def manager_contacts(view: View, me: NodeID, *, prefer_public: bool) -> list[str
 def is_returning(node: Node) -> bool:
     """Whether the node was a manager before a restore, and has not yet rejoined."""
     return node.role is NodeRole.MANAGER and node.assigned_role is NodeRole.WORKER
+
+
+def machine_of(view: View, node: NodeID) -> MachineReport | None:
+    """Return a node's last report about its machine; None from a version before 0.4."""
+    record = view.keyed(NodeMachine, node)
+    return record.report if record is not None else None
 
 
 def is_shutting_down(view: View, node: NodeID) -> bool:

@@ -6,6 +6,7 @@ One stream between a node's agent and the manager that serves it."""
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
+from google.protobuf import timestamp_pb2 as _timestamp_pb2
 from google.protobuf.internal import containers as _containers
 from proto import types_pb2 as _types_pb2
 import builtins as _builtins
@@ -266,6 +267,7 @@ class Register(_message.Message):
     VOLUMES_FIELD_NUMBER: _builtins.int
     MESH_FIELD_NUMBER: _builtins.int
     MERGES_PEERS_FIELD_NUMBER: _builtins.int
+    MACHINE_FIELD_NUMBER: _builtins.int
     shares_images: _builtins.bool
     """The host gets images from other hosts. Earlier versions know registries only."""
     merges_peers: _builtins.bool
@@ -286,6 +288,10 @@ class Register(_message.Message):
     def mesh(self) -> _types_pb2.MeshReport:
         """Only from hosts of a WireGuard mesh."""
 
+    @_builtins.property
+    def machine(self) -> Global___MachineReport:
+        """Since version 0.4."""
+
     def __init__(
         self,
         *,
@@ -296,14 +302,47 @@ class Register(_message.Message):
         volumes: Global___VolumeReport | None = ...,
         mesh: _types_pb2.MeshReport | None = ...,
         merges_peers: _builtins.bool = ...,
+        machine: Global___MachineReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "merges_peers", b"merges_peers", "mesh", b"mesh", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["applied", b"applied", "machine", b"machine", "merges_peers", b"merges_peers", "mesh", b"mesh", "report", b"report", "routes", b"routes", "shares_images", b"shares_images", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Register: _TypeAlias = Register  # noqa: Y015
+
+@_typing.final
+class MachineReport(_message.Message):
+    """The machine under the node."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BOOT_ID_FIELD_NUMBER: _builtins.int
+    IS_SHUTTING_DOWN_FIELD_NUMBER: _builtins.int
+    REBOOT_NEEDED_FIELD_NUMBER: _builtins.int
+    REBOOT_NEEDED_SINCE_FIELD_NUMBER: _builtins.int
+    boot_id: _builtins.str
+    is_shutting_down: _builtins.bool
+    reboot_needed: _builtins.str
+    """The reason; empty if no reboot is needed."""
+    @_builtins.property
+    def reboot_needed_since(self) -> _timestamp_pb2.Timestamp: ...
+    def __init__(
+        self,
+        *,
+        boot_id: _builtins.str = ...,
+        is_shutting_down: _builtins.bool = ...,
+        reboot_needed: _builtins.str = ...,
+        reboot_needed_since: _timestamp_pb2.Timestamp | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["reboot_needed_since", b"reboot_needed_since"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["boot_id", b"boot_id", "is_shutting_down", b"is_shutting_down", "reboot_needed", b"reboot_needed", "reboot_needed_since", b"reboot_needed_since"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___MachineReport: _TypeAlias = MachineReport  # noqa: Y015
 
 @_typing.final
 class VolumeReport(_message.Message):
@@ -474,7 +513,7 @@ Global___HeartbeatAck: _TypeAlias = HeartbeatAck  # noqa: Y015
 
 @_typing.final
 class Described(_message.Message):
-    """The node's description, address, routes, volumes or mesh paths have changed."""
+    """The node's description, address, routes, volumes, mesh paths or machine have changed."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -482,6 +521,7 @@ class Described(_message.Message):
     ROUTES_FIELD_NUMBER: _builtins.int
     VOLUMES_FIELD_NUMBER: _builtins.int
     MESH_FIELD_NUMBER: _builtins.int
+    MACHINE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def report(self) -> _types_pb2.NodeReport: ...
     @_builtins.property
@@ -490,6 +530,8 @@ class Described(_message.Message):
     def volumes(self) -> Global___VolumeReport: ...
     @_builtins.property
     def mesh(self) -> _types_pb2.MeshReport: ...
+    @_builtins.property
+    def machine(self) -> Global___MachineReport: ...
     def __init__(
         self,
         *,
@@ -497,10 +539,11 @@ class Described(_message.Message):
         routes: _abc.Iterable[_builtins.str] | None = ...,
         volumes: Global___VolumeReport | None = ...,
         mesh: _types_pb2.MeshReport | None = ...,
+        machine: Global___MachineReport | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["machine", b"machine", "mesh", b"mesh", "report", b"report", "volumes", b"volumes"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["mesh", b"mesh", "report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["machine", b"machine", "mesh", b"mesh", "report", b"report", "routes", b"routes", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -29,6 +29,7 @@ from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavail
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
+from shoal.model.shutdowns import MachineReport
 from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
@@ -125,6 +126,8 @@ class ClusterAgent:
         """Returns the host's own routes; called as often as `describe`."""
         self.mesh_report: Callable[[], MeshReport | None] = lambda: None
         """Called as often as `describe`; call `description_changed` after a change."""
+        self.machine: Callable[[], MachineReport | None] = lambda: None
+        """Like `mesh_report`."""
         self.images: NodeImages | None = None
         """Gets images from other hosts."""
         self._session: Session | None = None
@@ -318,6 +321,7 @@ class ClusterAgent:
         )
         self._session.volumes = self.volumes
         self._session.mesh_report = self.mesh_report
+        self._session.machine = self.machine
         await self._session.run()
 
     async def _until_renewed(self, identity: Identity, stop: Callable[[], None]) -> None:

@@ -10,6 +10,7 @@ from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import Journal
+from agent.cluster.machine import MachineDescriber
 from agent.cluster.network import HostClusterNetwork
 from agent.cluster.node_description import NodeDescriber
 from agent.cluster.session_stream import connect_to_manager
@@ -63,6 +64,7 @@ class ClusterAgentFactory:
     ) -> None:
         self._files = files
         self.replication = HostReplication(config, engine.replicated)
+        self.machine = MachineDescriber(config.run)
         self._config = config
         self._engine = engine
         self._images = images
@@ -126,6 +128,7 @@ class ClusterAgentFactory:
         worker.assign_replication = self.replication.assign
         self.replication.join(host, current, agent.description_changed)
         agent.volumes = self._volumes
+        agent.machine = self.machine.report
         agent.routes = lambda: self._network.routes
         self._network.report_changed = agent.description_changed
         self._engine.plugins.changed = agent.description_changed

@@ -22,6 +22,7 @@ from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
 from shoal.model.releases import FIRST_VERSION
+from shoal.model.shutdowns import MachineReport
 from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
@@ -65,6 +66,7 @@ class _Description(NamedTuple):
     routes: Sequence[str]
     volumes: HostVolumes | None
     mesh: MeshReport | None
+    machine: MachineReport | None
 
 
 class Session:
@@ -93,6 +95,7 @@ class Session:
         self._routes = routes
         self.volumes: Callable[[], HostVolumes | None] = lambda: None
         self.mesh_report: Callable[[], MeshReport | None] = lambda: None
+        self.machine: Callable[[], MachineReport | None] = lambda: None
         self._described: _Description | None = None
         self.manager_version = ""
         self._assignments = NOTHING
@@ -147,13 +150,14 @@ class Session:
 
     async def _register(self) -> None:
         """Register this node, and wait for the manager's welcome."""
-        report, routes, volumes, mesh = self._described = self._description()
+        report, routes, volumes, mesh, machine = self._described = self._description()
         register = dispatcher_pb2.Register(
             routes=routes,
             shares_images=True,
             merges_peers=True,
             volumes=_volumes_message(volumes),
             mesh=_mesh_message(mesh),
+            machine=_machine_message(machine),
         )
         to_message(report, register.report)
         to_message(self._listener.stamp, register.applied)
@@ -167,7 +171,7 @@ class Session:
 
     def _description(self) -> _Description:
         return _Description(
-            self._describe(), self._routes(), self.volumes(), self.mesh_report()
+            self._describe(), self._routes(), self.volumes(), self.mesh_report(), self.machine()
         )
 
     # -- receiving
@@ -268,6 +272,7 @@ class Session:
                 routes=present.routes,
                 volumes=_volumes_message(present.volumes),
                 mesh=_mesh_message(present.mesh),
+                machine=_machine_message(present.machine),
             )
             to_message(present.report, described.report)
             messages.append(dispatcher_pb2.AgentMessage(described=described))
@@ -290,6 +295,10 @@ def _volumes_message(report: HostVolumes | None) -> dispatcher_pb2.VolumeReport 
 
 def _mesh_message(report: MeshReport | None) -> types_pb2.MeshReport | None:
     return to_message(report, types_pb2.MeshReport()) if report is not None else None
+
+
+def _machine_message(report: MachineReport | None) -> dispatcher_pb2.MachineReport | None:
+    return to_message(report, dispatcher_pb2.MachineReport()) if report is not None else None
 
 
 def _translate_timeout(error: Exception) -> Exception:

@@ -10,6 +10,7 @@ from proto.convert import from_message, to_message
 from shoal import __version__
 from shoal.model.assignment import Difference, IngressSet, MeshPart, Peer
 from shoal.model.mesh import MeshReport
+from shoal.model.shutdowns import MachineReport
 from shoal.model.volumes.locations import HostVolumes
 
 _MOST_ENCODED_PEERS = 8192
@@ -45,6 +46,12 @@ def mesh_report_in(
     message: dispatcher_pb2.Register | dispatcher_pb2.Described,
 ) -> MeshReport | None:
     return from_message(message.mesh, MeshReport) if message.HasField("mesh") else None
+
+
+def machine_in(
+    message: dispatcher_pb2.Register | dispatcher_pb2.Described,
+) -> MachineReport | None:
+    return from_message(message.machine, MachineReport) if message.HasField("machine") else None
 
 
 def encode_difference(change: Difference, message: types_pb2.Difference) -> None:

@@ -18,7 +18,13 @@ from manager.control.wait_until import wait_until
 from manager.control.waking import Waker
 from manager.dispatcher.assignment_sender import AssignmentSender, Write
 from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.messages import acknowledgement, mesh_report_in, volumes_in, welcome
+from manager.dispatcher.messages import (
+    acknowledgement,
+    machine_in,
+    mesh_report_in,
+    volumes_in,
+    welcome,
+)
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.status import Report, StatusWriter
 from manager.store.memory import Memory
@@ -172,6 +178,7 @@ class Dispatcher(DispatcherServicer):
                     shares_images=first.register.shares_images,
                     volumes=volumes_in(first.register),
                     mesh=mesh_report_in(first.register),
+                    machine=machine_in(first.register),
                 )
                 session.merges_peers = first.register.merges_peers
                 return session
@@ -239,7 +246,12 @@ class Dispatcher(DispatcherServicer):
     async def _describe(self, session: AgentSession, message: dispatcher_pb2.Described) -> None:
         report = from_message(message.report, NodeReport)
         await self._sessions.describe(
-            session, report, message.routes, volumes_in(message), mesh_report_in(message)
+            session,
+            report,
+            message.routes,
+            volumes_in(message),
+            mesh_report_in(message),
+            machine_in(message),
         )
 
     async def _store_statuses(

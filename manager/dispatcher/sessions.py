@@ -24,6 +24,7 @@ from manager.store.codec import RoutesRecord, encode
 from manager.store.keys import (
     ROOT,
     describe_key,
+    machine_key,
     mesh_report_key,
     replication_key,
     routes_key,
@@ -43,6 +44,7 @@ from shoal.model.ids import IdSource, NodeID
 from shoal.model.mesh import MeshReport, NodeMeshReport
 from shoal.model.objects import NodeReport, NodeSession
 from shoal.model.replication.reports import NodeReplication
+from shoal.model.shutdowns import MachineReport, NodeMachine
 from shoal.model.validate.mesh import usable_report
 from shoal.model.volumes.locations import (
     HostVolumes,
@@ -191,7 +193,7 @@ class Sessions:
         """Nodes whose session is not open yet, although its key may already be in the store."""
         return tuple(self._opening)
 
-    async def register(
+    async def register(  # noqa: PLR0913 - the parts of one message
         self,
         node: NodeID,
         report: NodeReport,
@@ -201,6 +203,7 @@ class Sessions:
         shares_images: bool = False,
         volumes: HostVolumes | None = None,
         mesh: MeshReport | None = None,
+        machine: MachineReport | None = None,
     ) -> AgentSession:
         """Open a node's session, replacing any older one. `routes` are its host's routes.
 
@@ -223,6 +226,7 @@ class Sessions:
         try:
             writes = _report_writes(node, report, routes, shares_images, volumes)
             writes += self._mesh_writes(node, mesh) + self._replication_writes(node, volumes)
+            writes += self._machine_writes(node, machine)
             session = await self._open_session(node, writes, lease)
             session.reported = writes
             session.applied = applied
@@ -289,11 +293,13 @@ class Sessions:
         routes: Sequence[str],
         volumes: HostVolumes | None = None,
         mesh: MeshReport | None = None,
+        machine: MachineReport | None = None,
     ) -> None:
         """Store a changed node description, unless the node has a newer session."""
         writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
         writes += self._mesh_writes(session.node, mesh)
         writes += self._replication_writes(session.node, volumes)
+        writes += self._machine_writes(session.node, machine)
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
             tuple(put for put in writes if put not in session.reported),
@@ -317,6 +323,13 @@ class Sessions:
             id=NodeReplication.id_for(node), report=report, incarnation=self._incarnation()
         )
         return [Put(replication_key(node).encode(), encode(record))]
+
+    def _machine_writes(self, node: NodeID, report: MachineReport | None) -> list[Put]:
+        """Return the write of a node's machine report; a downgraded agent's is emptied."""
+        if report is None and self._memory.keyed(NodeMachine, node) is None:
+            return []
+        record = NodeMachine(id=NodeMachine.id_for(node), report=report)
+        return [Put(machine_key(node).encode(), encode(record))]
 
     async def leave(self, node: NodeID) -> None:
         """Record that the node left the cluster, and close its session if it is here.

@@ -47,6 +47,7 @@ from shoal.model.objects import (
 )
 from shoal.model.releases import ClusterFormat
 from shoal.model.replication.reports import NodeReplication
+from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.volumes.locations import NodeVolumeDetails, NodeVolumes
 
@@ -111,6 +112,10 @@ def volume_details_key(node: str) -> str:
 
 def mesh_report_key(node: str) -> str:
     return ROOT + NodeMeshReport.id_for(node)
+
+
+def machine_key(node: str) -> str:
+    return ROOT + NodeMachine.id_for(node)
 
 
 SESSIONS = f"{ROOT}session/"

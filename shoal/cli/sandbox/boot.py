@@ -17,8 +17,10 @@ from shoal.cli.sandbox import cgroups, mounts, network, processes
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.blocking_client import try_get
+from shoal.common.host.boots import SANDBOX_BOOT_FILE, is_sandbox_host
 from shoal.common.linux import libc
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
+from shoal.common.random_values import new_hex_id
 from shoal.model.errors import FailedPrecondition, Internal, NotFound, Unavailable
 from shoal.model.mesh_addresses import MESH_POOLS
 
@@ -40,6 +42,8 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
     """Start `shoal host` in the background and return its PID without waiting."""
     host.state.mkdir(parents=True, exist_ok=True)
     mounts.tmpfs(host.run)  # like /run on a machine
+    if not is_sandbox_host(host.run):
+        (host.run / SANDBOX_BOOT_FILE).write_text(f"{new_hex_id()}\n")
     host.socket.unlink(missing_ok=True)
     command = [
         *(os.environ.get(PROGRAM_VARIABLE) or program("shoal"), "host"),
