@@ -67,6 +67,13 @@ class Cluster:
         told = json.loads(self.sandbox("up", *sizes, "--json", *flags))
         self.hosts = {host["name"]: host for host in told["hosts"]}
 
+    def reboot(self, host: str, *, stays_off: bool = False) -> None:
+        """Shut a host down as a machine does; return once its agent responds again."""
+        self.sandbox("reboot", host, *(["--stay-off"] if stays_off else []), seconds=300)
+
+    def boot_id(self, host: str) -> str:
+        return (self.run_directory(host) / "sandbox-boot-id").read_text().strip()
+
     def docker(self, host: str, *words: str, check: bool = True, stdin: str = "") -> str:
         """Run `docker` on a host; return stdout, or all output without `check`."""
         done = self.run(host, *words, stdin=stdin)

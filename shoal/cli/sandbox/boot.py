@@ -10,10 +10,11 @@ import shutil
 import socket
 import sys
 import time
+from collections.abc import Mapping
 from pathlib import Path
 from typing import NoReturn
 
-from shoal.cli.sandbox import cgroups, mounts, network, processes
+from shoal.cli.sandbox import cgroups, confinement, mounts, network, processes, reset_button
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.blocking_client import try_get
@@ -43,6 +44,7 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
     host.state.mkdir(parents=True, exist_ok=True)
     mounts.tmpfs(host.run)  # like /run on a machine
     if not is_sandbox_host(host.run):
+        reset_button.install(plan, host)
         (host.run / SANDBOX_BOOT_FILE).write_text(f"{new_hex_id()}\n")
     host.socket.unlink(missing_ok=True)
     command = [
@@ -83,27 +85,29 @@ def _detach(
             os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
             os.dup2(log, 1)
             os.dup2(log, 2)
-            enter(host)
+            variables = {**_environment(plan), **enter(host)}
             os.chdir("/")
             os.umask(0o022)
             os.write(answer, str(os.getpid()).encode())
-            os.execve(command[0], command, _environment(plan))  # noqa: S606 - no shell wanted
+            os.execve(command[0], command, variables)  # noqa: S606 - no shell wanted
     except BaseException as error:  # noqa: BLE001 - a forked child must never return
         os.write(answer, f" {error}".encode())
         code = 1
     os._exit(code)
 
 
-def enter(host: HostPlan) -> None:
-    """Move this process into the host's control group and namespaces."""
+def enter(host: HostPlan) -> Mapping[str, str]:
+    """Move this process into the host; return variables that its programs must get."""
     cgroups.join(host.cgroup, os.getpid())
     with (network.NETNS_DIRECTORY / host.netns).open() as namespace:
         try:
             libc.setns(namespace.fileno(), libc.CLONE_NEWNET)
             libc.unshare(libc.CLONE_NEWUTS)
+            variables = confinement.confine(host.directory)
         except OSError as error:
             raise Internal(f"cannot enter the namespaces of {host.name}: {error}") from error
     socket.sethostname(host.name)
+    return variables
 
 
 def _environment(plan: SandboxPlan) -> dict[str, str]:
@@ -135,7 +139,7 @@ def run_inside(host: HostPlan, command: list[str]) -> NoReturn:
     environment["DOCKER_HOST"] = host.docker_host
     if shutil.which(command[0], path=environment["PATH"]) is None:
         raise NotFound(f"there is no program {command[0]}")
-    enter(host)
+    environment |= enter(host)
     os.execvpe(command[0], command, environment)  # noqa: S606 - no shell wanted
 
 

@@ -57,6 +57,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     _verb(
         verbs, "stop", "stop a host's daemons gracefully; containers keep running"
     ).add_argument("host")
+    reboot = _verb(verbs, "reboot", "shut a host down as `reboot` does, and boot it again")
+    reboot.add_argument("host")
+    reboot.add_argument(
+        "--stay-off", action="store_true", help="like `poweroff`; `start` boots the host"
+    )
     kill = _verb(verbs, "kill", "cut a host's power, or kill one of its daemons")
     kill.add_argument("host")
     kill.add_argument("what", nargs="?", default="", choices=["", *DAEMONS, "daemons"])
@@ -113,17 +118,25 @@ def _run(args: argparse.Namespace) -> int:
             return _ls(lifecycle, registry, args)
         case "exec":
             _exec(registry, args)
+        case _:
+            _change_host(lifecycle, args)
+    return 0
+
+
+def _change_host(lifecycle: Lifecycle, args: argparse.Namespace) -> None:
+    match args.sandbox_verb:
         case "stop":
             lifecycle.stop(args.name, args.host)
         case "start":
             lifecycle.start(args.name, args.host)
+        case "reboot":
+            lifecycle.reboot(args.name, args.host, stays_off=args.stay_off)
         case "kill":
             lifecycle.kill(args.name, args.host, args.what)
         case "link":
             _link(lifecycle, args)
         case _:
             raise InvalidArgument(f"shoal sandbox has no command {args.sandbox_verb}")
-    return 0
 
 
 def _link(lifecycle: Lifecycle, args: argparse.Namespace) -> None:

@@ -1,4 +1,4 @@
-"""Implements `shoal sandbox up|down|start|stop|kill|link`, each under the sandbox's lock.
+"""Implements `shoal sandbox up|down|start|stop|reboot|kill|link`, under the sandbox's lock.
 
 `kill` without a daemon name simulates a power cut: it kills the host's processes, removes its
 namespaces and mounts, and empties its run directory. The state directory stays, so `start` acts
@@ -14,7 +14,16 @@ from typing import Any
 
 import msgspec
 
-from shoal.cli.sandbox import boot, cgroups, cluster, mounts, network, processes, replication
+from shoal.cli.sandbox import (
+    boot,
+    cgroups,
+    cluster,
+    mounts,
+    network,
+    processes,
+    replication,
+    reset_button,
+)
 from shoal.cli.sandbox.plan import (
     HostPlan,
     Layout,
@@ -25,10 +34,17 @@ from shoal.cli.sandbox.plan import (
     check_size,
 )
 from shoal.cli.sandbox.registry import Registry, machine_lock, sandbox_lock
+from shoal.common.host.boots import host_boot_id, is_sandbox_host
+from shoal.common.host.supervisor_messages import (
+    MAX_STOP_CONTAINERS_SECONDS,
+    STOP_CONTAINERS_FILE,
+)
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument, Unavailable
 
 BOOT_SECONDS = 60
 STOP_SECONDS = 40
+SHUTDOWN_SECONDS = MAX_STOP_CONTAINERS_SECONDS + 300
+"""As long as systemd waits. The daemons' own limits are shorter."""
 
 Say = Callable[[str], None]
 
@@ -78,13 +94,48 @@ class Lifecycle:
             if processes.supervisor(host) is not None:
                 self._say(f"{host.name} is already running")
                 return
-            self._kill_orphans(host)
-            if not network.netns_exists(plan.link_netns):
-                with machine_lock():
-                    self._make_link(plan)
+            self._boot(plan, host)
+        boot.wait_until_up(host, BOOT_SECONDS)
+
+    def _boot(self, plan: SandboxPlan, host: HostPlan) -> None:
+        self._kill_orphans(host)
+        if not network.netns_exists(plan.link_netns):
+            with machine_lock():
+                self._make_link(plan)
+        if not network.netns_exists(host.netns):
+            network.create_host_network(plan, host)
+        boot.start_daemons(plan, host)
+
+    def reboot(self, name: str, host_name: str, *, stays_off: bool = False) -> None:
+        """Shut a host down as a machine does, and boot it again.
+
+        The lock is free while the daemons stop, so that other hosts can shut down or fail.
+        """
+        with sandbox_lock(name):
+            host = self._registry.get(name).host(host_name)
             if not network.netns_exists(host.netns):
-                network.create_host_network(plan, host)
-            boot.start_daemons(plan, host)
+                raise FailedPrecondition(
+                    f"{host.name} is off; `shoal sandbox start {host.name} --name {name}`"
+                    " boots it"
+                )
+            ending = _boot_of(host)
+            (host.run / STOP_CONTAINERS_FILE).touch()
+            if (pid := processes.supervisor(host)) is not None:
+                processes.send_signal(pid, signal.SIGTERM)
+        if pid is not None and not processes.wait_until_ended([pid], SHUTDOWN_SECONDS):
+            self._say(f"the daemons of {host.name} did not stop; cutting its power")
+        with sandbox_lock(name):
+            plan = self._registry.get(name)
+            if not network.netns_exists(host.netns) and not stays_off:
+                raise Unavailable(
+                    f"{host.name} lost its power while it shut down; `shoal sandbox start"
+                    f" {host.name} --name {name}` boots it"
+                )
+            if stays_off or _boot_of(host) == ending:  # else another command has rebooted it
+                self._cut_power(plan, host)
+                if stays_off:
+                    return
+                self._boot(plan, host)
         boot.wait_until_up(host, BOOT_SECONDS)
 
     def stop(self, name: str, host_name: str) -> None:
@@ -250,6 +301,7 @@ class Lifecycle:
 
     def _cut_power(self, plan: SandboxPlan, host: HostPlan) -> None:
         processes.kill_at_once(processes.processes_of(host))
+        reset_button.remove(host)
         cgroups.thaw(host.container_cgroup)  # only now, or paused containers would resume
         processes.kill_until_none(lambda: processes.processes_of(host), host.name)
         replication.release_loop_devices(host.directory)
@@ -296,6 +348,11 @@ class Lifecycle:
             for other in self._registry.list()
             if other.uplink and other.name != plan.name and other.forwarding_was
         ]
+
+
+def _boot_of(host: HostPlan) -> str:
+    """Return the host's boot ID; none if an earlier version has booted it."""
+    return host_boot_id(host.run) if is_sandbox_host(host.run) else ""
 
 
 def _only(running: dict[str, int], what: str) -> dict[str, int]:

@@ -96,6 +96,11 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
         return f"shoal-sandbox/{self.sandbox}/{self.name}"
 
     @property
+    def reset_cgroup(self) -> str:
+        """The cgroup of the process outside of the host that reboots it on request."""
+        return f"{self.cgroup}-reset"
+
+    @property
     def container_cgroup(self) -> str:
         return f"shoal/{self.instance}"
 

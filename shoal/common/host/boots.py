@@ -7,6 +7,8 @@ into their run directories, which only a reboot or a power cut of that host empt
 from pathlib import Path
 
 SANDBOX_BOOT_FILE = "sandbox-boot-id"
+SANDBOX_RESET_FILE = "sandbox-reset"
+"""A FIFO; a line that is written to it has the sandbox reboot this host."""
 _KERNEL_BOOT_FILE = Path("/proc/sys/kernel/random/boot_id")
 
 

@@ -11,6 +11,7 @@ from typing import Final
 LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 AT_FDCWD: Final = -100
+CAP_SYS_BOOT: Final = 22
 CLONE_FS: Final = 0x200
 CLONE_NEWNS: Final = 0x20000
 CLONE_NEWUTS: Final = 0x4000000
@@ -25,9 +26,12 @@ MS_NOSYMFOLLOW: Final = 0x100
 MS_BIND: Final = 0x1000
 MS_REC: Final = 0x4000
 MS_PRIVATE: Final = 0x40000
+MS_SLAVE: Final = 0x80000
 MS_SHARED: Final = 0x100000
 _MNT_DETACH: Final = 2
 _PR_SET_PDEATHSIG: Final = 1
+_PR_CAPBSET_DROP: Final = 24
+_CAPABILITY_VERSION_3: Final = 0x20080522
 _PR_SET_IO_FLUSHER: Final = 57
 _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
@@ -84,6 +88,19 @@ def setns(descriptor: int, kind: int) -> None:
 def die_with_parent() -> None:
     """Have the kernel kill this process when its parent exits."""
     check(LIBC.prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0), "prctl")
+
+
+def drop_capability(number: int) -> None:
+    """Take a capability from the calling thread, and from every program that it starts."""
+    zero = ctypes.c_ulong(0)
+    check(LIBC.prctl(_PR_CAPBSET_DROP, ctypes.c_ulong(number), zero, zero, zero), "prctl")
+    header = (ctypes.c_uint32 * 2)(_CAPABILITY_VERSION_3, 0)
+    sets = (ctypes.c_uint32 * 6)()  # effective, permitted, inheritable; then the upper words
+    check(LIBC.capget(header, sets), "capget")
+    word, bit = divmod(number, 32)
+    for index in range(3 * word, 3 * word + 3):
+        sets[index] &= ~(1 << bit)
+    check(LIBC.capset(header, sets), "capset")
 
 
 def become_io_flusher() -> None:

@@ -81,7 +81,13 @@ def main() -> None:
     }
     (args.run / "pids.json").write_text(json.dumps(pids))
     os.write(announce, b".")
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
+
+    def stop(*_: object) -> None:
+        how = "shutdown" if (args.run / "stop-containers").exists() else "stop"
+        (args.state / "stopped-by").write_text(how)
+        sys.exit(0)
+
+    signal.signal(signal.SIGTERM, stop)
     while True:
         signal.pause()
 
