@@ -232,6 +232,14 @@ def machine_of(view: View, node: NodeID) -> MachineReport | None:
     return record.report if record is not None else None
 
 
+def has_begun_shutdown(view: View, node: Node) -> bool:
+    """Whether the node's present session says that its machine is shutting down."""
+    record = view.keyed(NodeMachine, node.id)
+    if record is None or node.session is None or not node.is_connected:
+        return False
+    return record.session == node.session.session
+
+
 def is_shutting_down(view: View, node: NodeID) -> bool:
     """Whether a node is shutting down in an orderly way, or has done so and is still off."""
     return view.keyed(NodeShutdown, node) is not None

@@ -176,7 +176,7 @@ class ManagerParts:
         )
         self.loop_statistics = LoopStatistics()
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)
-        me = replace(me, runs_rollouts=True)
+        me = replace(me, runs_rollouts=True, runs_shutdowns=True)
         self._leadership = Leadership(kv, me, self._lead, env.is_listening, rng)
 
     @property

@@ -108,6 +108,7 @@ class AgentSession:
         self.heartbeat_changed = asyncio.Event()
         self.woken = asyncio.Event()
         self.ended = asyncio.Event()
+        self.shuts_down = asyncio.Event()
         self.moves_to_other_manager = False
 
     @property
@@ -139,6 +140,10 @@ class AgentSession:
             self.deferred.applied(now := monotonic())
             if self.deferred.seconds_left(now) is not None:
                 self.woken.set()
+
+    def note_machine(self, report: MachineReport | None) -> None:
+        if report is not None and report.is_shutting_down:
+            self.shuts_down.set()
 
     def acknowledge(self, sequence: int) -> None:
         """Acknowledge a stored status update, or a heartbeat (sequence 0)."""
@@ -226,8 +231,10 @@ class Sessions:
         try:
             writes = _report_writes(node, report, routes, shares_images, volumes)
             writes += self._mesh_writes(node, mesh) + self._replication_writes(node, volumes)
-            writes += self._machine_writes(node, machine)
-            session = await self._open_session(node, writes, lease)
+            identity = self._ids.new()
+            writes += self._machine_writes(node, identity, machine)
+            session = await self._open_session(node, identity, writes, lease)
+            session.note_machine(machine)
             session.reported = writes
             session.applied = applied
             session.shares_images = shares_images
@@ -242,10 +249,9 @@ class Sessions:
         return cluster.incarnation if cluster is not None else 0
 
     async def _open_session(
-        self, node: NodeID, report_writes: Sequence[Put], lease: int
+        self, node: NodeID, identity: str, report_writes: Sequence[Put], lease: int
     ) -> AgentSession:
         """Write the session's key and the node's report, and open the session."""
-        identity = self._ids.new()
         record = NodeSession(manager=self._manager, session=identity, since=self._clock.now())
         stored_key = StoredKey(session_key(node).encode(), encode(record), lease, 0.0)
         try:
@@ -299,12 +305,17 @@ class Sessions:
         writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
         writes += self._mesh_writes(session.node, mesh)
         writes += self._replication_writes(session.node, volumes)
-        writes += self._machine_writes(session.node, machine)
+        writes += self._machine_writes(session.node, session.id, machine)
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
             tuple(put for put in writes if put not in session.reported),
         )
         session.reported = writes
+        session.note_machine(machine)
+
+    async def catch_up(self) -> None:
+        """Wait until memory has all that the store's quorum has written."""
+        await self._barrier.wait()
 
     def _mesh_writes(self, node: NodeID, report: MeshReport | None) -> list[Put]:
         """Return the write of a node's own mesh report, validated and limited in size."""
@@ -324,11 +335,14 @@ class Sessions:
         )
         return [Put(replication_key(node).encode(), encode(record))]
 
-    def _machine_writes(self, node: NodeID, report: MachineReport | None) -> list[Put]:
+    def _machine_writes(
+        self, node: NodeID, session: str, report: MachineReport | None
+    ) -> list[Put]:
         """Return the write of a node's machine report; a downgraded agent's is emptied."""
         if report is None and self._memory.keyed(NodeMachine, node) is None:
             return []
-        record = NodeMachine(id=NodeMachine.id_for(node), report=report)
+        session = session if report is not None and report.is_shutting_down else ""
+        record = NodeMachine(id=NodeMachine.id_for(node), report=report, session=session)
         return [Put(machine_key(node).encode(), encode(record))]
 
     async def leave(self, node: NodeID) -> None:

@@ -30,12 +30,13 @@ _log = structlog.get_logger(__name__)
 class Candidate(Struct, frozen=True):
     """The leader key's value: a manager's node ID and gRPC address.
 
-    Managers before 0.3 do not set `runs_rollouts`.
+    Managers before 0.3 do not set `runs_rollouts`, and those before 0.4 not `runs_shutdowns`.
     """
 
     id: str
     address: str
     runs_rollouts: bool = False
+    runs_shutdowns: bool = False
 
 
 class Leader(Struct, frozen=True):

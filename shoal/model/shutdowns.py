@@ -1,10 +1,26 @@
 """The machines under the nodes: their boots and shutdowns. Pure."""
 
-from datetime import datetime
+from datetime import datetime, timedelta
+from enum import StrEnum
 
 from msgspec import Struct
 
 from shoal.model.objects import KeyedObject
+
+MOVE_SECONDS = 90.0
+"""The longest time that a machine's shutdown waits for the managers."""
+RETURN_TIME = timedelta(minutes=10)
+"""How long a node that has shut down is expected back; then it counts as lost."""
+_SHUTTING_DOWN = " is shutting down"
+
+
+def shutdown_reason(node_name: str) -> str:
+    """Return why a task moves or stops, as users see it."""
+    return f"node {node_name}{_SHUTTING_DOWN}"
+
+
+def is_shutdown_reason(reason: str) -> bool:
+    return reason.startswith("node ") and reason.endswith(_SHUTTING_DOWN)
 
 
 class MachineReport(Struct, frozen=True, kw_only=True, gc=False):
@@ -23,25 +39,47 @@ class MachineReport(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class NodeMachine(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """A node's last report about its machine, keyed by node id; None after a downgrade."""
+    """A node's last report about its machine, keyed by node id.
+
+    Attributes:
+        report: None after a downgrade.
+        session: the session that reported a shutdown. Managers before 0.4 open sessions without
+            writing this record, and its report must not count for those.
+    """
 
     table = "node-machines"
 
     report: MachineReport | None = None
+    session: str = ""
+
+
+class Stage(StrEnum):
+    """How far the leader has taken a shutdown."""
+
+    MOVING = "moving"
+    MOVED = "moved"
+    """The machine has not begun to shut down, so the tasks that stay are still running."""
+    STOPPING = "stopping"
+    """The tasks that stay leave rotation and stop."""
+    RELEASED = "released"
+    """The agent may stop the remaining containers."""
 
 
 class NodeShutdown(KeyedObject, frozen=True, kw_only=True, gc=False):
     """A node that is shutting down or has not yet returned, keyed by node id.
 
     This is a status, separate from the user's availability. It begins at `created_at`, and ends
-    with the node's first session after another boot.
+    when the node is back, or has been off for `RETURN_TIME`.
 
     Attributes:
         boot_id: the boot that is ending.
         is_requested: the rolling reboot wrote the record; the machine may not know of it yet.
+        began_at: when the leader learned that the machine is shutting down.
     """
 
     table = "node-shutdowns"
 
     boot_id: str
     is_requested: bool = False
+    began_at: datetime | None = None
+    stage: Stage = Stage.MOVING
