@@ -36,6 +36,7 @@ from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
+from agent.cluster.machine import MachineDescriber
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
@@ -95,7 +96,7 @@ def main(config: HostConfig, control_fd: int) -> None:
     """Run the agent until SIGTERM or SIGINT.
 
     `control_fd` is the connection to the supervisor, or -1. `MACHINE_SHUTDOWN_SIGNAL` also
-    stops the containers.
+    has the tasks moved, and stops the remaining containers.
     """
     logging.set_up_logging("agent")
     startup = StartupMemory()
@@ -205,7 +206,12 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
-    return partial(_stop_containers, engine, replication, supervisor, running["membership"])
+    return partial(
+        _shut_down,
+        nodes.machine,
+        membership,
+        partial(_stop_containers, engine, replication, supervisor, running["membership"]),
+    )
 
 
 async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...]:
@@ -310,13 +316,23 @@ def _start_background(
     return running
 
 
+async def _shut_down(
+    machine: MachineDescriber, membership: HostCluster, stop: Callable[[], Awaitable[None]]
+) -> None:
+    """Let the managers move this node's tasks, then stop what is left."""
+    machine.is_shutting_down = True
+    if membership.agent is not None and not membership.removed:
+        await membership.agent.wait_for_moves()
+    await stop()
+
+
 async def _stop_containers(
     engine: Engine,
     replication: HostReplication,
     supervisor: SupervisorClient | None,
     membership: "asyncio.Task[None]",
 ) -> None:
-    """Close the session, so no new tasks are placed here; stop containers, then volumes."""
+    """Close the session; stop containers, then volumes."""
     membership.cancel()
     graces = (
         grace_at_shutdown(container) for container in engine.registry if container.state.running

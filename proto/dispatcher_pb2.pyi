@@ -230,6 +230,7 @@ class ManagerMessage(_message.Message):
     ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     STATUS_ACK_FIELD_NUMBER: _builtins.int
     HEARTBEAT_ACK_FIELD_NUMBER: _builtins.int
+    SHUTDOWN_ANSWER_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def welcome(self) -> Global___Welcome: ...
     @_builtins.property
@@ -238,6 +239,8 @@ class ManagerMessage(_message.Message):
     def status_ack(self) -> Global___StatusAck: ...
     @_builtins.property
     def heartbeat_ack(self) -> Global___HeartbeatAck: ...
+    @_builtins.property
+    def shutdown_answer(self) -> Global___ShutdownAnswer: ...
     def __init__(
         self,
         *,
@@ -245,12 +248,13 @@ class ManagerMessage(_message.Message):
         assignments: Global___AssignmentsMessage | None = ...,
         status_ack: Global___StatusAck | None = ...,
         heartbeat_ack: Global___HeartbeatAck | None = ...,
+        shutdown_answer: Global___ShutdownAnswer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "heartbeat_ack", b"heartbeat_ack", "said", b"said", "status_ack", b"status_ack", "welcome", b"welcome"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "heartbeat_ack", b"heartbeat_ack", "said", b"said", "shutdown_answer", b"shutdown_answer", "status_ack", b"status_ack", "welcome", b"welcome"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "heartbeat_ack", b"heartbeat_ack", "said", b"said", "status_ack", b"status_ack", "welcome", b"welcome"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["assignments", b"assignments", "heartbeat_ack", b"heartbeat_ack", "said", b"said", "shutdown_answer", b"shutdown_answer", "status_ack", b"status_ack", "welcome", b"welcome"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_said: _TypeAlias = _typing.Literal["welcome", "assignments", "status_ack", "heartbeat_ack"]  # noqa: Y015
+    _WhichOneofReturnType_said: _TypeAlias = _typing.Literal["welcome", "assignments", "status_ack", "heartbeat_ack", "shutdown_answer"]  # noqa: Y015
     _WhichOneofArgType_said: _TypeAlias = _typing.Literal["said", b"said"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_said) -> _WhichOneofReturnType_said | None: ...
 
@@ -462,24 +466,52 @@ class Welcome(_message.Message):
     SESSION_ID_FIELD_NUMBER: _builtins.int
     HEARTBEAT_NS_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
+    ANSWERS_SHUTDOWNS_FIELD_NUMBER: _builtins.int
     session_id: _builtins.str
     heartbeat_ns: _builtins.int
     version: _builtins.str
     """The manager's version of Shoal; 0.1 sends none."""
+    answers_shutdowns: _builtins.bool
+    """The manager sends ShutdownAnswer. Since version 0.4."""
     def __init__(
         self,
         *,
         session_id: _builtins.str = ...,
         heartbeat_ns: _builtins.int = ...,
         version: _builtins.str = ...,
+        answers_shutdowns: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["heartbeat_ns", b"heartbeat_ns", "session_id", b"session_id", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answers_shutdowns", b"answers_shutdowns", "heartbeat_ns", b"heartbeat_ns", "session_id", b"session_id", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Welcome: _TypeAlias = Welcome  # noqa: Y015
+
+@_typing.final
+class ShutdownAnswer(_message.Message):
+    """Sent several times a second to an agent whose machine is shutting down, while the manager has
+    a quorum.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    MAY_STOP_FIELD_NUMBER: _builtins.int
+    may_stop: _builtins.bool
+    """The agent need not wait any longer before it stops its containers."""
+    def __init__(
+        self,
+        *,
+        may_stop: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["may_stop", b"may_stop"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ShutdownAnswer: _TypeAlias = ShutdownAnswer  # noqa: Y015
 
 @_typing.final
 class Heartbeat(_message.Message):

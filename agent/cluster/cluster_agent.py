@@ -18,6 +18,7 @@ from agent.cluster.image_fetching import NodeImages
 from agent.cluster.journal import without_secrets
 from agent.cluster.manager_choice import KnownManagers
 from agent.cluster.session import MessageStream, Session
+from agent.cluster.shutdown_wait import ShutdownWait
 from agent.cluster.worker import Worker
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.aio.backoff import Backoff
@@ -131,6 +132,7 @@ class ClusterAgent:
         self.images: NodeImages | None = None
         """Gets images from other hosts."""
         self._session: Session | None = None
+        self._shutdown = ShutdownWait()
         self._current_manager = ""
         self._had_session = False
         self._error = ""
@@ -214,6 +216,12 @@ class ClusterAgent:
         if self._session is not None:
             self._session.wake()
 
+    async def wait_for_moves(self) -> None:
+        """Report the shutdown that `machine` now describes, and wait until tasks have moved."""
+        self.description_changed()
+        _log.info("the machine shuts down: waiting for tasks to move")
+        _log.info("waiting no longer", reason=await self._shutdown.wait())
+
     async def restore(self) -> None:
         """Load mesh, ports and tasks from the journal. Call before adopting containers."""
         await self._worker.restore()
@@ -281,6 +289,7 @@ class ClusterAgent:
         error = session.result()
         opened = self._current_manager != ""
         self._current_manager, self._session = "", None
+        self._shutdown.session_ended()
         if error is None:
             return opened
         self._managers.failed(address)
@@ -322,6 +331,7 @@ class ClusterAgent:
         self._session.volumes = self.volumes
         self._session.mesh_report = self.mesh_report
         self._session.machine = self.machine
+        self._session.on_shutdown_answer = self._shutdown.answered
         await self._session.run()
 
     async def _until_renewed(self, identity: Identity, stop: Callable[[], None]) -> None:
@@ -330,6 +340,8 @@ class ClusterAgent:
 
     def _on_open(self, address: str, session: str) -> None:
         self._managers.succeeded(address)
+        gets_answers = self._session is not None and self._session.answers_shutdowns
+        self._shutdown.session_opened(gets_answers=gets_answers)
         self._current_manager, self._had_session, self._error, self._denials = (
             address,
             True,

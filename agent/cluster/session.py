@@ -98,6 +98,8 @@ class Session:
         self.machine: Callable[[], MachineReport | None] = lambda: None
         self._described: _Description | None = None
         self.manager_version = ""
+        self.answers_shutdowns = False
+        self.on_shutdown_answer: Callable[[bool], None] = lambda _: None
         self._assignments = NOTHING
         self._sequence = 0
         self._merged_sequence = 0
@@ -167,6 +169,7 @@ class Session:
             raise Unavailable("the manager did not accept this node's session")
         self._heartbeat = answer.welcome.heartbeat_ns / 1e9
         self.manager_version = answer.welcome.version or FIRST_VERSION
+        self.answers_shutdowns = answer.welcome.answers_shutdowns
         self._opened(answer.welcome.session_id)
 
     def _description(self) -> _Description:
@@ -193,6 +196,8 @@ class Session:
                 case "welcome":  # sent again when the cluster's heartbeat setting changes
                     self._heartbeat = message.welcome.heartbeat_ns / 1e9
                     self.wake()
+                case "shutdown_answer":
+                    self.on_shutdown_answer(message.shutdown_answer.may_stop)
                 case "status_ack":
                     self._reports.acknowledge(message.status_ack.sequence)
                 case _:

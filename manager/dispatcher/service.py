@@ -26,6 +26,7 @@ from manager.dispatcher.messages import (
     welcome,
 )
 from manager.dispatcher.sessions import AgentSession, Sessions
+from manager.dispatcher.shutdown_answers import answer_shutdown
 from manager.dispatcher.status import Report, StatusWriter
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
@@ -197,8 +198,12 @@ class Dispatcher(DispatcherServicer):
             async with writing:
                 await write(message)
 
+        answers = answer_shutdown(
+            session, write_in_turn, self._memory, self._sessions, self._draining
+        )
         async with asyncio.TaskGroup() as group:
             workers = [
+                group.create_task(answers, name="shutdown"),
                 group.create_task(self._read_messages(session, requests), name="read"),
                 group.create_task(self._sender.send(session, write_in_turn), name="send"),
                 group.create_task(self._acknowledge(session, write_in_turn), name="ack"),

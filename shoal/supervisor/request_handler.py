@@ -29,6 +29,7 @@ from shoal.common.host.supervisor_messages import (
     StopManager,
     TakeDescriptors,
 )
+from shoal.model.shutdowns import MOVE_SECONDS
 from shoal.supervisor.child import STOP_SECONDS
 from shoal.supervisor.control_channel import ControlChannel
 from shoal.supervisor.desired_processes import (
@@ -56,6 +57,7 @@ class RequestHandler:
         self._desired = load_desired_processes(roles_file)
         reserve_disk_space(roles_file)
         self._shutting_down = False
+        self._is_machine_stopping = False
 
     def start_all(self) -> None:
         """Start the agent, and etcd and the manager if they are desired."""
@@ -70,22 +72,23 @@ class RequestHandler:
     def stop_all(self, then: Callable[[], None], *, is_machine_stopping: bool = False) -> None:
         """Stop manager, agent and etcd in order, without changing the desired state.
 
-        If the machine shuts down, the agent first stops its containers.
+        If the machine shuts down, the agent goes first: its tasks move, which may need this
+        manager, and it stops its containers. Until then requests are served as usual.
         """
-        self._shutting_down = True
-        if is_machine_stopping:
-            self._systemd.extend_timeout(STOP_CONTAINERS_SECONDS + _CHILDREN_SECONDS)
-        manager, agent, etcd = (
-            self._processes.manager,
-            self._processes.agent,
-            self._processes.etcd,
-        )
-        how = (
-            (MACHINE_SHUTDOWN_SIGNAL, STOP_CONTAINERS_SECONDS + STOP_SECONDS)
-            if is_machine_stopping
-            else ()
-        )
-        manager.stop(lambda: agent.stop(lambda: etcd.stop(then), *how))
+        processes = self._processes
+        manager, agent, etcd = processes.manager, processes.agent, processes.etcd
+
+        def stop_in_order() -> None:
+            self._shutting_down = True
+            manager.stop(lambda: agent.stop(lambda: etcd.stop(then)))
+
+        if not is_machine_stopping:
+            stop_in_order()
+            return
+        self._is_machine_stopping = True
+        seconds = MOVE_SECONDS + STOP_CONTAINERS_SECONDS
+        self._systemd.extend_timeout(seconds + _CHILDREN_SECONDS)
+        agent.stop(stop_in_order, MACHINE_SHUTDOWN_SIGNAL, seconds + STOP_SECONDS)
 
     def answer(
         self, channel: ControlChannel, call: NumberedRequest, descriptors: list[int]
@@ -146,8 +149,10 @@ class RequestHandler:
     def _refuse(
         self, channel: ControlChannel, call: NumberedRequest, descriptors: list[int]
     ) -> str:
-        if self._shutting_down != isinstance(call.request, NeedTime):
-            return f"the host process is {'' if self._shutting_down else 'not '}shutting down"
+        if self._shutting_down:
+            return "the host process is shutting down"
+        if isinstance(call.request, NeedTime) and not self._is_machine_stopping:
+            return "the host process is not shutting down"
         keeps = isinstance(call.request, KeepDescriptor)
         if len(descriptors) != int(keeps):
             return f"{type(call.request).__name__} came with {len(descriptors)} descriptors"

@@ -19,6 +19,7 @@ from shoal.common.random_values import SeededIds
 from shoal.model.assignment import AssignedVolumes
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Object, Task
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.simulation.finished_updates import outdated_tasks
 from tests.simulation.hosts import Host
@@ -51,6 +52,7 @@ def reasons_not_at_rest(scene: Scene) -> list[str]:
         *_managers(scene),
         *_decisions(scene.truth),
         *_backups(scene.truth),
+        *(f"{record.id} is left" for record in scene.truth.view.all_keyed(NodeShutdown)),
     ]
 
 

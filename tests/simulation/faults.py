@@ -3,6 +3,7 @@
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Protocol
 
 from manager.store.keys import LEADER_KEY
@@ -44,6 +45,8 @@ STORE = (
 )
 NETWORK = ("weather", "partition", "agent cut off", "short outage", "packet loss")
 PROCESSES = ("manager", "leader", "agent", "host")
+SHUTDOWNS = ("reboot", "cancelled shutdown")
+"""Not in `PROFILES`, whose seeds other tests rely on; `test_reboots.py` runs them."""
 PROFILES: tuple[tuple[str, ...], ...] = (
     (),
     STORE,
@@ -71,6 +74,18 @@ async def unplug(target: Target, host: NodeID, seconds: float) -> None:
     target.truth.say(f"fault: {host} is plugged in")
 
 
+async def shut_down(target: Target, node: NodeID) -> None:
+    """Shut a host down in an orderly way. If cancelled, only its agent has ended."""
+    host = target.hosts[node]
+    target.truth.say(f"{node} shuts down")
+    try:
+        await host.wait_for_moves()
+    finally:
+        host.kill()
+    target.lose_power(node)
+    target.truth.say(f"{node} is off")
+
+
 class FaultInjector:
     """Injects one fault after another, of the kinds in the run's profile."""
 
@@ -94,6 +109,8 @@ class FaultInjector:
             "leader": self._leader,
             "agent": self._agent,
             "host": self._host,
+            "reboot": self._reboot,
+            "cancelled shutdown": self._cancelled_shutdown,
         }
 
     async def run(self) -> None:
@@ -294,3 +311,23 @@ class FaultInjector:
         await self._sleep_up_to(10.0)
         self._target.power_on(node)
         self._say(f"host {node} is back")
+
+    async def _reboot(self) -> None:
+        node = self._rng.choice(tuple(self._target.hosts))
+        await shut_down(self._target, node)
+        await self._sleep_up_to(10.0)
+        self._target.power_on(node)
+        self._say(f"host {node} is back")
+
+    async def _cancelled_shutdown(self) -> None:
+        host = self._target.hosts[self._rng.choice(tuple(self._target.hosts))]
+        self._say(f"{host.node} begins to shut down")
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._rng.uniform(0.05, 2.0)):
+                    await host.wait_for_moves()
+        finally:
+            host.kill()
+        if host.powered:
+            host.begin()
+            self._say(f"{host.node} stays up")

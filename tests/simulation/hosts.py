@@ -28,6 +28,7 @@ from shoal.model.assignment import (
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
 from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport
+from shoal.model.shutdowns import MachineReport
 from shoal.model.spec.task import Platform, Resources
 from tests.doubles.fake_controller import Behaviour, ContainerEvent, FakeHost
 from tests.simulation.network import Network
@@ -213,6 +214,20 @@ class Host:
         self.member = True
         self.on_role: Callable[[str], None] = lambda role: None
         self.powered = True
+        self.boots = 1
+        self.is_shutting_down = False
+        self.reports_machine = True
+        """False for an agent before 0.4."""
+
+    def _machine(self) -> MachineReport | None:
+        report = MachineReport(boot_id=str(self.boots), is_shutting_down=self.is_shutting_down)
+        return report if self.reports_machine else None
+
+    async def wait_for_moves(self) -> None:
+        """Begin to shut down, and wait as the agent does. Its end cancels the shutdown."""
+        if self.agent is not None:
+            self.is_shutting_down = True
+            await self.agent.wait_for_moves()
 
     def _on_told(self, assignments: Assignments) -> None:
         self._witness.received(self.node, assignments)
@@ -233,11 +248,12 @@ class Host:
         """Kill the agent. Its containers keep running."""
         if self._running is not None:
             self._running.cancel()
-        self._running, self.agent = None, None
+        self._running, self.agent, self.is_shutting_down = None, None, False
 
     def lose_power(self) -> None:
         """Stop everything. Only the disk is kept."""
         self.powered = False
+        self.boots += 1
         self.kill()
         self.containers.lose_power()
         self.host_network.lose_power()
@@ -268,6 +284,7 @@ class Host:
         )
         loop = asyncio.get_running_loop()
         agent.routes = lambda: routes_of(self.node, loop.time())
+        agent.machine = self._machine
         await self._run_agent(agent)
 
     async def _run_agent(self, agent: ClusterAgent) -> None:

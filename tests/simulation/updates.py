@@ -19,6 +19,7 @@ from manager.orchestration.orchestrator.slots import (
     is_finished,
     slot_key_of,
 )
+from manager.view import machine_of
 from shoal.model.changes import Event
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.defaults import (
@@ -33,9 +34,10 @@ from shoal.model.defaults import (
 )
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Service, Task
+from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
-from tests.simulation.truth import Revision, ServiceState, Truth
+from tests.simulation.truth import STALE, Revision, ServiceState, Truth
 from tests.simulation.virtual_time import BEGIN
 
 SLACK = 1e-3
@@ -60,8 +62,18 @@ class Readiness:
     def __init__(self, truth: Truth) -> None:
         self._truth = truth
         self._down: dict[SlotID, _Down] = {}
+        self._shutdown_ended: dict[str, float] = {}
+
+    def _recently_shutting_down(self, node: NodeID | None) -> bool:
+        """Whether the node's agent reports a shutdown, or the leader may still think so."""
+        machine = machine_of(self._truth.view, node) if node is not None else None
+        ended = self._shutdown_ended.get(NodeMachine.id_for(node or ""), float("-inf"))
+        return bool(machine and machine.is_shutting_down) or self._truth.now() < ended + STALE
 
     def check(self, revision: Revision) -> None:
+        for event in revision.events:
+            if isinstance(event.before, NodeMachine) and event.before.session:
+                self._shutdown_ended[event.before.id] = revision.at
         tasks = [event for event in revision.events if isinstance(event.object, Task)]
         if not tasks:
             return
@@ -100,6 +112,7 @@ class Readiness:
             self._surplus(service, task, recent_states)
             or is_misplaced(self._truth, task, recent_states)
             or task.moves
+            or self._recently_shutting_down(task.node_id)
         ):
             return
         name = self._truth.name(task)
@@ -143,7 +156,7 @@ class Readiness:
         if not slot_key[1]:
             return False
         identity = NodeID(slot_key[1])
-        if self._truth.recently_unfit(identity):
+        if self._truth.recently_unfit(identity) or self._recently_shutting_down(identity):
             return True
         node = self._truth.view.node(identity)
         return down.version != service.spec_version and not (node and accepts_new_tasks(node))

@@ -12,13 +12,14 @@ from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.volumes.local_volumes import volume_mounts
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim
 
 _OWN = (ReplicatedVolume, VolumeRequest, DiscardedCopy)
 _KINDS = (
     *(*_OWN, NodeReplication, NodeVolumes, VolumeClaim, VolumeHold),
-    *(Cluster, Node, Service, Task, AppPlacement, PortAddresses),
+    *(Cluster, Node, NodeShutdown, Service, Task, AppPlacement, PortAddresses),
 )
 
 

@@ -19,6 +19,7 @@ from shoal.model.objects import (
 )
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import WILL_RETRY, TaskState
 from shoal.model.take_over import PendingTakeOver
 from shoal.model.unfinished_restores import UnfinishedRestore
@@ -125,9 +126,11 @@ def tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
     return service_or_tasks(event, view)
 
 
-@on_change_of(Service, Task, Node)
+@on_change_of(Service, Task, Node, NodeShutdown)
 def tasks_or_any_node(event: Event, view: View) -> Iterable[str]:
     """Wake a service when it or a task changes, and all services on node changes."""
+    if isinstance(event.object, NodeShutdown):
+        return all_services(view) if event.before is None or event.after is None else ()
     if isinstance(event.object, Node):
         return all_services(view) if node_changed(event) else ()
     return service_or_tasks(event, view)
@@ -155,6 +158,7 @@ def changed_node(event: Event, view: View) -> Iterable[str]:
     ReplicatedVolume,
     DiscardedCopy,
     NodeReplication,
+    NodeShutdown,
     Cluster,
 )
 def scheduler(event: Event, view: View) -> Iterable[str]:

@@ -24,6 +24,7 @@ from manager.orchestration.control_loop import (
     network_rules,
     replication_rules,
     service_rules,
+    shutdown_rules,
     sidecar_rules,
     volume_rules,
 )
@@ -49,6 +50,7 @@ from manager.orchestration.orchestrator import (
     rolling_update,
     scale_records,
     service_removal,
+    shutdowns,
     sidecar_pairs,
     stalled_starts,
     stopped_services,
@@ -62,6 +64,7 @@ from manager.orchestration.scheduler import (
     outdated_copies,
     rebalance,
     schedule,
+    shutdown_moves,
     volume_claims,
     volume_holds,
 )
@@ -73,6 +76,12 @@ TABLE: tuple[Row, ...] = (
         service_rules.all_nodes,
         node_health.decide,
         NODE_MESSAGE,
+    ),
+    Row(
+        "shutdowns",
+        shutdown_rules.machine,
+        shutdown_rules.nodes_and_records,
+        shutdowns.follow_machine,
     ),
     Row(
         "enforcer",
@@ -87,6 +96,12 @@ TABLE: tuple[Row, ...] = (
         volume_rules.anonymous_volume_owners,
         anonymous_volumes.decide,
         UPDATE_MESSAGE,
+    ),
+    Row(
+        "shutdown moves",
+        shutdown_rules.progress,
+        service_rules.all_nodes,
+        shutdown_moves.decide,
     ),
     Row("volume holds", volume_rules.holds, volume_rules.hold_names, volume_holds.decide),
     Row("restored volumes", replication_rules.volumes, single_key, restored.decide),
@@ -232,6 +247,12 @@ TABLE: tuple[Row, ...] = (
         service_rules.scheduler,
         single_key,
         partial(schedule.decide, most_groups=MAX_GROUPS),
+    ),
+    Row(
+        "shutdown stages",
+        shutdown_rules.progress,
+        shutdown_rules.nodes_with_record,
+        shutdowns.advance,
     ),
     Row(
         "rebalance",

@@ -18,7 +18,7 @@ from manager.orchestration.orchestrator.slots import (
     by_slot,
     is_finished,
 )
-from manager.view import View, is_stopped
+from manager.view import View, is_shutting_down, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import Mode, mode_of
@@ -56,7 +56,7 @@ def eligible_nodes(view: View, spec: ServiceSpec) -> list[Node]:
     return [
         node
         for node in view.nodes()
-        if accepts_new_tasks(node) and first_unmet(constraints, node) is None
+        if takes_tasks_now(view, node) and first_unmet(constraints, node) is None
     ]
 
 
@@ -88,7 +88,7 @@ def _for_node(
     slot_key: SlotKey = (0, str(node.id))
     if any(task.wanted for task in tasks):
         return heal(make, slot_key, tasks)
-    if accepts_new_tasks(node) and not is_finished(tasks):
+    if takes_tasks_now(make.view, node) and not is_finished(tasks):
         created = make.create(slot_key, make.predecessor(tasks), reason="wanted on each node")
         return [Group((created,), reason="a task for the node")]
     return []
@@ -114,6 +114,11 @@ def accepts_new_tasks(node: Node) -> bool:
     """Whether a node gets new tasks: ready, active and with a session."""
     heard = node.state is NodeState.READY and node.lost_since is None
     return heard and node.spec.availability == Availability.ACTIVE
+
+
+def takes_tasks_now(view: View, node: Node) -> bool:
+    """Whether a node accepts new tasks, and is not shutting down."""
+    return accepts_new_tasks(node) and not is_shutting_down(view, node.id)
 
 
 def stop_wanted(make: TaskMaker, tasks: Sequence[Task], reason: str) -> list[Group]:

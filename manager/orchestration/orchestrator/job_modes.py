@@ -8,7 +8,7 @@ an earlier iteration are removed. Called when the service, its tasks or a node c
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.global_mode import constraints_of, takes_tasks_now
 from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.orchestrator.restart import heal
@@ -96,7 +96,7 @@ def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
         elif any(task.wanted for task in tasks):
             yield from heal(make, slot_key, tasks)
         elif (
-            accepts_new_tasks(node)
+            takes_tasks_now(make.view, node)
             and constraints is not None
             and first_unmet(constraints, node) is None
         ):

@@ -24,7 +24,7 @@ from manager.orchestration.orchestrator.app_rollbacks import (
 )
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.global_mode import constraints_of, takes_tasks_now
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
@@ -186,7 +186,7 @@ class _Updatable:
         return (
             node is not None
             and self._constraints is not None
-            and accepts_new_tasks(node)
+            and takes_tasks_now(self._view, node)
             and first_unmet(self._constraints, node) is None
         )
 

@@ -22,7 +22,7 @@ from manager.orchestration.replication.groups import VolumeGroup, all_groups
 from manager.orchestration.replication.primary_requests import grant
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, incarnation_of, is_confirmed
+from manager.view import View, incarnation_of, is_confirmed, is_shutting_down
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Decision, Failure, Group, Update
 from shoal.model.ids import IdSource, NodeID
@@ -165,6 +165,7 @@ class _Roles:
             elsewhere = sum(record.primary != node for record in self._records)
             is_unused = elsewhere == len(self._records)
             is_fit = self._can_run(node) and (not is_unused or self._is_active(node))
+            is_fit &= not is_shutting_down(self._view, node)
             return not is_fit, self._stale_on(node), elsewhere, node
 
         return min((node for record in self._records for node in record.copies), key=rank)

@@ -27,16 +27,17 @@ from manager.orchestration.scheduler.volume_claims import (
     meets_constraints,
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec
-from manager.view import View
+from manager.view import View, is_shutting_down
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.placement import NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import app_of
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.local_volumes import local_volumes
 
 FOR_SIDECARS = "with its sidecars, "
@@ -164,12 +165,22 @@ class AppNodes:
             only = able or only
         if group is not None and volumes is None and (only is None or len(only) > 1):
             only = self._apart(spec, only, lambda n: n not in lacking and not refused(n))
-        return Choice(only=only, lacking=lacking)
+        choice = Choice(only=only, lacking=lacking)
+        return self._unless_beside_member(task, choice, refused) if volumes is None else choice
 
     def _apart(
         self, spec: ServiceSpec, only: frozenset[NodeID] | None, fits: Callable[[NodeID], bool]
     ) -> frozenset[NodeID] | None:
         """Narrow the nodes of a cluster's member to those with the fewest other members."""
+        peers = self._peers(spec)
+        if not peers:
+            return only
+        nodes = list(filter(fits, only or (node.id for node in self._view.nodes())))
+        fewest = min((peers[node] for node in nodes), default=0)
+        return frozenset(node for node in nodes if peers[node] == fewest) or only
+
+    def _peers(self, spec: ServiceSpec) -> Counter[NodeID | None]:
+        """Count, by node, the other members of a service's cluster."""
         if (app := app_of(spec.labels)) not in self._member_groups:
             self._member_groups[app] = groups_of_app(self._view, app)
         peers = Counter[NodeID | None]()
@@ -179,11 +190,23 @@ class AppNodes:
             ):
                 running = {task.node_id for task in live_tasks(self._view, [name])}
                 peers.update(self._assigned.get(name) or running)
-        if not peers:
-            return only
-        nodes = list(filter(fits, only or (node.id for node in self._view.nodes())))
-        fewest = min((peers[node] for node in nodes), default=0)
-        return frozenset(node for node in nodes if peers[node] == fewest) or only
+        return peers
+
+    def _unless_beside_member(self, task: Task, choice: Choice, refused: Refused) -> Choice:
+        """Let a cluster's member wait out its node's reboot rather than join another member.
+
+        The next reboot would otherwise take two members at once.
+        """
+        home = _rebooting_home(self._view, task)
+        if home is None or choice.wait or not (peers := self._peers(task.service_spec)):
+            return choice
+        nodes = choice.only or (node.id for node in self._view.nodes())
+        if free := frozenset(node for node in nodes if not peers[node] and not refused(node)):
+            return choice._replace(only=free)
+        return Choice(
+            wait=f"waits for node {home.hostname or home.id} (it is rebooting), since no node"
+            " without a member of its cluster can run it"
+        )
 
     def _group(self, task: Task) -> NodeGroup | None:
         """Return the task's co-location group; None for sidecars and spread services."""
@@ -209,7 +232,11 @@ class AppNodes:
             if is_abandoned(self._view, spec, home, hostname):
                 return ""
             reason = "where the services are with which it shares data"
-        elif can_abandon(spec, node) or why.startswith(FOR_SIDECARS):
+        elif (
+            can_abandon(spec, node)
+            or why.startswith(FOR_SIDECARS)
+            or is_shutting_down(self._view, home)
+        ):
             return ""
         else:
             reason = "on which the app keeps it"
@@ -217,6 +244,18 @@ class AppNodes:
             f"waits for node {hostname} ({why}), {reason}; to run it elsewhere, name another"
             " node in deploy.placement.constraints"
         )
+
+
+def _rebooting_home(view: View, task: Task) -> Node | None:
+    """Return the node of the slot's last task, if that node is rebooting."""
+    if not view.all_keyed(NodeShutdown):
+        return None
+    tasks = (t for t in view.tasks_of_service(task.service_id) if t.slot == task.slot)
+    last = max((t for t in tasks if t.node_id), key=lambda t: t.created_at, default=None)
+    node = view.node(last.node_id) if last is not None and last.node_id else None
+    if node is None or node.spec.availability == Availability.DRAIN:
+        return None
+    return node if is_shutting_down(view, node.id) else None
 
 
 def live_tasks(view: View, services: Sequence[str]) -> list[Task]:

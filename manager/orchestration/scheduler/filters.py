@@ -84,8 +84,8 @@ Filter = Callable[[Demand, Node, Load], str | None]
 
 
 def ready(demand: Demand, node: Node, load: Load) -> str | None:
-    """The node is ready, has a session, and is neither paused nor drained."""
-    del demand, load
+    """The node is ready, has a session, and is not paused, drained or shutting down."""
+    del demand
     if node.state is not NodeState.READY:
         return f"node is {node.state.value}"
     if node.lost_since is not None:
@@ -96,7 +96,7 @@ def ready(demand: Demand, node: Node, load: Load) -> str | None:
         case Availability.DRAIN:
             return "node is drained"
         case _:
-            return None
+            return "node is shutting down" if load.is_shutting_down(node.id) else None
 
 
 def subnet(demand: Demand, node: Node, load: Load) -> str | None:

@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import msgspec
 
-from manager.view import View
+from manager.view import View, is_shutting_down
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.resources import FreeResources, free_generic_resources
@@ -35,6 +35,9 @@ class Load:
     def __init__(self, view: View) -> None:
         self._view = view
         self._placed: dict[NodeID, PassTotals] = {}
+
+    def is_shutting_down(self, node: NodeID) -> bool:
+        return is_shutting_down(self._view, node)
 
     def tasks(self, node: NodeID) -> int:
         """Return the number of tasks on a node."""

@@ -34,14 +34,14 @@ from manager.orchestration.scheduler.volume_claims import (
     shared_plugins,
 )
 from manager.orchestration.scheduler.volume_holds import anonymous_volumes, why_held
-from manager.view import View, adopted_volumes
+from manager.view import View, adopted_volumes, is_shutting_down
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState
+from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.local_volumes import (
     is_named_by_node,
     local_volumes,
@@ -104,13 +104,15 @@ class VolumeHosts:
         volumes = pinned_volumes(self._view, task)
         found = {name: self._hosts_with(name, task, spreads=spreads) for name in volumes}
         required = {volume: hosts for volume, hosts in found.items() if hosts}
-        # Anonymous volumes pin a task only while their node can run it, or they are awaited.
+        # Anonymous volumes pin a task only while their node can run it or is rebooting, or
+        # they are awaited.
         service = self._view.service(task.service_id)
         if service is None or (adopted := adopted_volumes(self._view, service)) is None:
             return required
         if all(adopted.node_id in at for at in required.values()):
             spec, node = current_spec(self._view, task), self._view.node(adopted.node_id)
-            if not can_abandon(spec, node) and not self.why_outdated(task, adopted.node_id):
+            is_usable = not can_abandon(spec, node) or _is_expected_back(self._view, spec, node)
+            if is_usable and not self.why_outdated(task, adopted.node_id):
                 required |= dict.fromkeys(adopted.names.values(), frozenset({adopted.node_id}))
         awaited = awaited_volumes(self._view, service, adopted)
         return required | {name: frozenset({claim.node_id}) for name, claim in awaited.items()}
@@ -223,6 +225,17 @@ class VolumeHosts:
 
     def _names(self, hosts: Iterable[NodeID]) -> list[str]:
         return sorted(self._hostnames[host] for host in hosts)
+
+
+def _is_expected_back(view: View, spec: ServiceSpec, node: Node | None) -> bool:
+    """Whether a node is rebooting, and the user has not sent the service away from it."""
+    return (
+        node is not None
+        and is_shutting_down(view, node.id)
+        and node.spec.availability != Availability.DRAIN
+        and meets_constraints(spec, node)
+        and not is_abandoned(view, spec, node.id, node.hostname)
+    )
 
 
 def pinned_volumes(view: View, task: Task) -> tuple[str, ...]:

@@ -202,6 +202,24 @@ def test_agent_stop_signal_shows_whether_the_machine_shuts_down(
         assert (systemd.recv(100) if said else b"").startswith(said)
 
 
+def test_manager_outlives_the_agent_when_the_machine_shuts_down(tmp_path: Path) -> None:
+    """The agent's tasks move meanwhile, so it needs its manager and its descriptors."""
+    with host(tmp_path) as running:
+        running.ask("agent", {"start_manager": True})
+        running.ask("agent", {"start_etcd": etcd_command(21388)})
+        running.ask("agent", {"need_time": 600})  # the stand-in then survives the signal
+        Path(running.config.run, STOP_CONTAINERS_FILE).touch()
+        running.process.terminate()
+        while running.ask("agent", {"need_time": 600}):
+            pass
+        assert running.ask("agent", {"keep": "dns"}) == {}
+        assert running.events("child exited") == []
+        running.ask("agent", {"exit": 0})
+        running.process.wait(30)
+        ended = running.events("child exited")
+        assert [line["child"] for line in ended] == ["agent", "manager", "etcd"]
+
+
 def test_agent_can_extend_the_systemd_stop_timeout(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -213,7 +231,7 @@ def test_agent_can_extend_the_systemd_stop_timeout(
             assert "not shutting down" in running.ask("agent", {"need_time": 600})["error"]
             Path(running.config.run, STOP_CONTAINERS_FILE).touch()
             running.process.terminate()
-            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=130000000"
+            assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=220000000"
             assert running.ask("agent", {"need_time": 600}) == {}
             assert systemd.recv(100) == b"EXTEND_TIMEOUT_USEC=640000000"
             running.ask("agent", {"exit": 0})

@@ -13,8 +13,9 @@ from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.member_groups import groups_of_app
 from manager.monitoring.problems.volumes import volume_actions
 from shoal.model.api.canaries import CanaryOptions
-from shoal.model.changes import Update
+from shoal.model.changes import Create, Update
 from shoal.model.objects import TaskStatus
+from shoal.model.shutdowns import MachineReport, NodeMachine
 from shoal.model.states import NodeState, TaskState
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
@@ -31,6 +32,7 @@ from tests.unit.manager.apps.placed_apps import (
 )
 from tests.unit.manager.apps.test_stop_and_start import restart, stop
 from tests.unit.manager.apps.test_stored_rollouts import changing_leaders, leave
+from tests.unit.manager.orchestration.orchestrator.test_shutdowns import shutdown_of
 
 KV = ("kv1", "kv2", "kv3")
 CHECKED = {"healthcheck": {"test": ["CMD", "true"]}}
@@ -449,3 +451,21 @@ async def test_roles_of_an_app_that_look_like_members_still_start_first(shop: Ap
     role |= {"x-shoal-cluster": "app"}
     await shop.deploy(app(web=role, worker=role), force_recreate=True)
     assert orders(shop, ["web", "worker"]) == {"stop-first"}
+
+
+@simulated
+async def test_member_waits_for_its_rebooting_node_instead_of_joining_another(shop: AppCluster):
+    await shop.deploy(checked(data=False))
+    name = next(name for name in KV if hosts(shop, name) == {"w1"})
+    record = shutdown_of(node_named(shop, "w1").id, shop.manager.clock.now())
+    machine = NodeMachine(
+        id=NodeMachine.id_for(node_named(shop, "w1").id), report=MachineReport(boot_id="b1")
+    )
+    await shop.manager.write(Create(machine), Create(record))
+    await asyncio.sleep(30)
+    assert nodes_of(shop) == Counter(ALL)
+
+    (task,) = map(shop.memory.task, shop.running(name))
+    await shop.manager.write(Update(replace(task, desired_state=TaskState.SHUTDOWN)))
+    await asyncio.sleep(30)
+    assert waiting(shop, name).startswith("waits for node w1 (it is rebooting)")

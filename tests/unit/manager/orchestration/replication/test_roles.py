@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from manager.orchestration.orchestrator.shutdowns import moves_are_done
 from shoal.model.replication.records import DiscardedCopy
 from shoal.model.replication.reports import Ask, CopyState, NodeReplication
 from shoal.model.replication.requests import Action
@@ -10,6 +11,7 @@ from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES
 from shoal.model.spec.task import Placement
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import OutdatedCopy
+from tests.unit.manager.orchestration.orchestrator.test_shutdowns import request_reboot
 from tests.unit.manager.orchestration.replication.cluster import GIB, Agent, Cluster
 
 
@@ -323,3 +325,24 @@ def test_last_copy_can_be_promoted_after_its_host_joins_again(cluster):
     assert cluster.place().startswith("waits for volume data on host-n1 (node was removed)")
     assert cluster.request(Action.PROMOTE, node="n4") == "done"
     assert (cluster.roles(), cluster.place()) == ("n4 n3", "n4")
+
+
+def test_shutdown_swaps_the_roles_and_is_done_once_the_task_runs(cluster):
+    cluster.agents["n1"].asks["data"] = None
+    request_reboot(cluster, "n1")
+    cluster.run()
+    assert not moves_are_done(cluster.tables, "n1")
+    del cluster.agents["n1"].asks["data"]
+    cluster.agents["n2"].asks["data"] = None
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == ("n2 n1", "n2")
+    assert moves_are_done(cluster.tables, "n1")
+
+
+def test_shutdown_makes_no_new_copy_if_the_second_one_is_away(cluster):
+    cluster.cut("n2")
+    cluster.run()
+    request_reboot(cluster, "n1")
+    cluster.run()
+    assert (cluster.roles(), cluster.place()) == ("n1 (n2)", "n1")
+    assert moves_are_done(cluster.tables, "n1")

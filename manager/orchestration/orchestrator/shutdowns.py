@@ -1,0 +1,193 @@
+"""Takes a node through its machine's shutdown: the record, and its stages. Pure.
+
+Both deciders are keyed by node. `follow_machine` runs before the deciders that read the record,
+and `advance` after the scheduler, so that it sees the moves that have begun.
+"""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.slots import name_of, stopping
+from manager.sidecars import is_blocked, is_living
+from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
+from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.defaults import endpoint_of, is_job, is_on_host_network
+from shoal.model.ids import IdSource, NodeID
+from shoal.model.ingress.routes import routes_of
+from shoal.model.ingress.traefik_source import is_proxy
+from shoal.model.objects import Node, Task
+from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.shutdowns import (
+    MOVE_SECONDS,
+    RETURN_TIME,
+    NodeShutdown,
+    Stage,
+    shutdown_reason,
+)
+from shoal.model.states import NodeState, TaskState
+
+STOP_AFTER = timedelta(seconds=MOVE_SECONDS - 15)
+"""When unfinished moves are given up, so that their tasks still leave rotation in time."""
+RELEASE_AFTER = timedelta(seconds=MOVE_SECONDS - 5)
+
+
+def moves_are_done(view: View, node: NodeID) -> bool:
+    """Whether all that can leave a shutting-down node has left it, and runs elsewhere.
+
+    Time does not make this true, unless the machine has begun to shut down.
+    """
+    record = view.keyed(NodeShutdown, node)
+    return record is not None and record.stage is not Stage.MOVING
+
+
+def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Create or delete a node's record, as its agent reports or stays away."""
+    del ids
+    node, record = view.node(NodeID(key)), view.keyed(NodeShutdown, key)
+    machine = machine_of(view, NodeID(key))
+    if node is not None and machine is not None and has_begun_shutdown(view, node):
+        return _begin(record, node, machine.boot_id, now)
+    if record is None:
+        return NOTHING
+    if node is None or node.left:
+        return _deciding(Delete(record), reason="the node is gone")
+    if not node.is_connected:
+        due = (node.lost_since or node.down_since or now) + RETURN_TIME
+        if now < due:
+            return Decision(wake_at=due)
+        return _deciding(Delete(record), reason="the node has not returned")
+    is_awaited = record.is_requested and record.began_at is None
+    if is_awaited and machine is not None and machine.boot_id == record.boot_id:
+        return NOTHING
+    # Not earlier, or a task would leave its anonymous volume on a node that counts as down.
+    is_back = node.state is NodeState.READY
+    return _deciding(Delete(record), reason="the node is back") if is_back else NOTHING
+
+
+def _begin(record: NodeShutdown | None, node: Node, boot_id: str, now: datetime) -> Decision:
+    new = NodeShutdown(
+        id=NodeShutdown.id_for(node.id),
+        created_at=now,
+        updated_at=now,
+        boot_id=boot_id,
+        began_at=now,
+    )
+    if record is None:
+        return _deciding(Create(new), reason=shutdown_reason(name_of(node)))
+    if record.boot_id != boot_id:
+        new = replace(new, guard=record.guard)
+    elif record.began_at is None or is_in_future(record.began_at, now):
+        new = replace(record, began_at=now, updated_at=now)
+    else:
+        return NOTHING
+    return _deciding(Update(new), reason=shutdown_reason(name_of(node)))
+
+
+def advance(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+    """Set a shutdown's stage, and stop the tasks that are due in it."""
+    del ids
+    node, record = view.node(NodeID(key)), view.keyed(NodeShutdown, key)
+    if node is None or record is None or record.stage is Stage.RELEASED:
+        return NOTHING
+    if record.began_at is None:
+        is_moving = _is_moving(view, node, record)
+        return _entering(record, Stage.MOVING if is_moving else Stage.MOVED, now)
+    if not has_begun_shutdown(view, node):
+        return NOTHING
+    if not _has_other_node(view, node):
+        return _entering(record, Stage.RELEASED, now)
+    return _wind_down(view, node, record, record.began_at, now)
+
+
+def _wind_down(
+    view: View, node: Node, record: NodeShutdown, began_at: datetime, now: datetime
+) -> Decision:
+    """After the moves, stop the tasks that get requests, and the ingress last."""
+    is_stopping = record.stage is Stage.STOPPING
+    if not is_stopping and now < began_at + STOP_AFTER and _is_moving(view, node, record):
+        return Decision(wake_at=began_at + STOP_AFTER)
+    tasks = view.tasks_of_node(node.id)
+    serving = [task for task in tasks if is_living(task) and _is_in_rotation(task)]
+    others = [task for task in serving if not _is_proxy(task)]
+    if now < began_at + RELEASE_AFTER and (others or any(map(_is_ending, tasks))):
+        decision = _entering(record, Stage.STOPPING, now, *_stops(others, node, now))
+        return replace(decision, wake_at=began_at + RELEASE_AFTER)
+    return _entering(record, Stage.RELEASED, now, *_stops(serving, node, now))
+
+
+def _has_other_node(view: View, node: Node) -> bool:
+    """Whether some node stays up, to take tasks or to send requests."""
+    return any(
+        other.id != node.id
+        and other.state is NodeState.READY
+        and not is_shutting_down(view, other.id)
+        for other in view.nodes()
+    )
+
+
+def _is_moving(view: View, node: Node, record: NodeShutdown) -> bool:
+    records = (volume.record for volume in view.all_keyed(ReplicatedVolume))
+    return any(r.primary == node.id and r.successor is not None for r in records) or any(
+        _is_ending(task) or _awaits_replacement(view, task, record)
+        for task in view.tasks_of_node(node.id)
+    )
+
+
+def _is_ending(task: Task) -> bool:
+    """An ingress is not awaited: it stays for as long as its WebSockets are open."""
+    return stopping(task) and not _is_proxy(task) and task.attached is None
+
+
+def _awaits_replacement(view: View, task: Task, record: NodeShutdown) -> bool:
+    """Whether a task is replaced on another node. One without a suitable node is not."""
+    is_marked = is_living(task) and bool(task.moves)
+    is_stopped = not task.wanted and task.updated_at >= record.created_at
+    if not (is_marked or is_stopped) or is_job(task.service_spec):
+        return False
+    successors = [
+        other
+        for other in view.tasks_of_service(task.service_id)
+        if other.replaces == task.id and other.slot and is_living(other)
+    ]
+    if is_marked:
+        return not any(map(is_blocked, successors))
+    return any(t.status.state < TaskState.RUNNING and not is_blocked(t) for t in successors)
+
+
+def _is_in_rotation(task: Task) -> bool:
+    """Whether other nodes may send it requests. The others run until the agent stops them."""
+    spec = task.service_spec
+    if task.attached is not None or is_job(spec):
+        return False
+    is_reachable = bool(task.networks or endpoint_of(spec).ports)
+    return (is_reachable and not is_on_host_network(task.spec)) or bool(
+        routes_of(spec).backends
+    )
+
+
+def _is_proxy(task: Task) -> bool:
+    return is_proxy(task.service_spec.name, task.spec.container_spec)
+
+
+def _stops(tasks: list[Task], node: Node, now: datetime) -> Iterator[Update]:
+    reason = shutdown_reason(name_of(node))
+    for task in tasks:
+        yield Update(
+            replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)
+        )
+
+
+def _entering(record: NodeShutdown, stage: Stage, now: datetime, *stops: Update) -> Decision:
+    """A group for each task: all of a node's tasks may not fit into one transaction."""
+    groups = [Group((stop,), "its node is shutting down") for stop in stops]
+    if stage is not record.stage:
+        entered = Update(replace(record, stage=stage, updated_at=now))
+        groups.append(Group((entered,), f"shutdown: {stage}"))
+    return Decision(groups=tuple(groups))
+
+
+def _deciding(change: Change, *, reason: str) -> Decision:
+    return Decision(groups=(Group((change,), reason),))
