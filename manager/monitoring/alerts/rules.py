@@ -16,11 +16,11 @@ from shoal.model.alerts import (
 )
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
-    NEVER_ALERTED,
     PARTLY_UPDATED,
     Problem,
     ProblemKind,
     Severity,
+    is_alerted,
 )
 
 ALL = "all"
@@ -60,7 +60,7 @@ class Tracker:
         self._changed_at: dict[str, datetime] = {}
 
     def observe(self, problems: Iterable[Problem], now: datetime, delay: timedelta) -> None:
-        self.problems = {p.id: p for p in problems if p.kind not in NEVER_ALERTED}
+        self.problems = {p.id: p for p in problems if is_alerted(p)}
         firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
         suffering = {
             name

@@ -9,6 +9,7 @@ from manager.monitoring.problems import (
     hosts,
     image_backups,
     ingress,
+    shutdowns,
     volume_backups,
     volumes,
 )
@@ -26,7 +27,7 @@ from manager.monitoring.problems.services import Trouble, service_problem, troub
 from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.orchestration.scheduler.volume_holds import HELD, UNRESTORED
-from manager.view import View, is_stopped
+from manager.view import View, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -37,7 +38,10 @@ _RANKS: dict[str, int] = {name: rank for rank, name in enumerate((*Severity, *Pr
 
 def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[Problem, ...]:
     """Return all problems. `standings` may omit healthy services."""
-    lost = [node for node in view.nodes() if is_lost(node)]
+    lost = [
+        node for node in view.nodes() if is_lost(node) and not is_shutting_down(view, node.id)
+    ]
+    planned = [node for node in view.nodes() if is_shutting_down(view, node.id)]
     filling = {
         node.id: (node, usage)
         for node in view.nodes()
@@ -52,7 +56,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     for trouble in sorted(troubles, key=lambda one: one.name):
         if trouble.task and trouble.task.status.err.startswith(UNRESTORED):
             continue  # the restore's problem covers it
-        host = _host_to_blame(trouble, lost, filling)
+        host = _host_to_blame(trouble, [*lost, *planned], filling)
         (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
@@ -66,6 +70,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
+        *shutdowns.planned_outages(view, quorum, planned, by_host),
         *(
             hosts.filling_disk(view, node, usage, by_host[node.id])
             for node, usage in filling.values()
@@ -73,7 +78,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *unreachable_nodes(view, facts),
         *hosts.ignored_memory_limits(view, facts),
         *hosts.taken_ports(view),
-        *replication_problems(view),
+        *(p for p in replication_problems(view) if not shutdowns.is_expected(view, p)),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
         *partial_updates(view, facts, troubled),
@@ -103,7 +108,7 @@ def _host_to_blame(
     task, standing = trouble.task, trouble.standing
     if task is not None and task.status.state > TaskState.PENDING:
         is_full = trouble.cause.kind is ProblemKind.DISK_FILLING and task.node_id in filling
-        is_cut_off = not task.ended and any(node.id == task.node_id for node in lost)
+        is_cut_off = not task.ended and any(n.id == task.node_id and is_lost(n) for n in lost)
         return task.node_id if is_full or is_cut_off else None
     if task is not None and task.status.err.startswith(HELD):
         return None

@@ -18,7 +18,7 @@ from shoal.model.api.alerts import (
     SilenceSpec,
     channel_kind,
 )
-from shoal.model.api.problems import NEVER_ALERTED, Problem
+from shoal.model.api.problems import Problem, is_alerted
 from shoal.model.api.shoal_routes import (
     ALERT_SETTINGS,
     ALERT_STATUS,
@@ -152,7 +152,7 @@ async def _print_unreported(client: Client, status: AlertsStatus, *, has_table: 
     rows = [
         (problem.severity, problem.title)
         for problem in problems
-        if problem.id not in active and problem.kind not in NEVER_ALERTED
+        if problem.id not in active and is_alerted(problem)
     ]
     if rows:
         why = "yet" if status.channels else "because there is no channel"

@@ -57,6 +57,8 @@ class ProblemKind(StrEnum):
 
 PARTLY_UPDATED = "partly-updated/"
 """With an app's name, the ID of the problem that its services have different releases."""
+SHUTDOWN = "shutdown/"
+"""With a node's ID, the ID of the notice that it is shutting down or rebooting."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
 """Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 
@@ -120,3 +122,8 @@ class Problem(FullJSON, frozen=True, kw_only=True):
     exit_code: int | None = None
     logs: tuple[str, ...] = ()
     actions: tuple[Action, ...] = ()
+
+
+def is_alerted(problem: Problem) -> bool:
+    """Whether a problem that lasts becomes an alert."""
+    return problem.kind not in NEVER_ALERTED and not problem.id.startswith(SHUTDOWN)

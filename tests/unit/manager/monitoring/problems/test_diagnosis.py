@@ -9,12 +9,13 @@ from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import standing_of
 from shoal.model.api.host_usage import HostUsage
-from shoal.model.api.problems import Problem
+from shoal.model.api.problems import Problem, is_alerted
 from shoal.model.backup import LastBackup
 from shoal.model.container import Mount
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.objects import ManagerInfo, Node, StoredObject, Task, UpdateStatus
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.task import (
     Limit,
     Placement,
@@ -242,3 +243,15 @@ def test_certificate_and_backup_problems_rank_below_outages() -> None:
     )
     assert [problem.id for problem in found] == ["service/web", "certificate/a", "backup"]
     assert found[1].title.startswith("The certificate for a and b expires on")
+
+
+def test_rebooting_node_is_one_calm_notice_and_no_alert() -> None:
+    record = NodeShutdown(id=NodeShutdown.id_for("n2"), boot_id="b1", began_at=at(0))
+    service = bound_to("n2")
+    task = waiting(service, "no suitable node (1 of 2: node is down)")
+    (notice,) = problems(make_node("n2", state=NodeState.DOWN), record, service, task)
+    assert notice.title == "Node host-n2 is off after an orderly shutdown"
+    assert (notice.severity, notice.services) == ("warning", ("on-n2",))
+    assert not is_alerted(notice)
+    (notice,) = problems(make_node("n2"), record)
+    assert notice.title == "Node host-n2 is shutting down"
