@@ -5,9 +5,7 @@ peers, managers. `assignments_for` adds a node's own tasks, networks, secrets an
 Agents receive only diffs.
 """
 
-import hashlib
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
-from ipaddress import IPv6Address
 from typing import TypeVar
 
 import msgspec
@@ -42,6 +40,7 @@ from shoal.model.assignment import (
     MeshPart,
     Payload,
     Peer,
+    mesh_prefix6,
 )
 from shoal.model.changes import Failure
 from shoal.model.defaults import (
@@ -52,7 +51,7 @@ from shoal.model.defaults import (
     is_on_host_network,
     restart_rule,
 )
-from shoal.model.ids import ClusterID, NodeID, ServiceID, TaskID
+from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, NodeDescription, Service, Task
 from shoal.model.resources import resource_environment
 from shoal.model.run_options import run_options
@@ -105,16 +104,6 @@ def shared_fields(node: Node) -> tuple[object, ...]:
     """Return what `shared_assignments` takes from a node."""
     peer = node.subnet, node.data_path_addr or node.addr, node.tunnel
     return peer, node.manager, node.spec.role, is_down(node)
-
-
-def mesh_prefix6(cluster: ClusterID) -> str:
-    """Return the cluster's unique local IPv6 /96 (RFC 4193); every manager computes the same.
-
-    >>> mesh_prefix6(ClusterID("c1"))
-    'fdd0:f631:ca1d:dba8:db3b:cfcb::/96'
-    """
-    digest = hashlib.sha256(cluster.encode()).digest()
-    return f"{IPv6Address(bytes([0xFD, *digest[:11], 0, 0, 0, 0]))}/96"
 
 
 def _ingress(view: View, failures: list[Failure]) -> Iterable[IngressPort]:

@@ -5,12 +5,14 @@ and addresses allocated. A session starts with the complete set (`Assignments`);
 (`Difference`) follow.
 """
 
+import hashlib
 from collections.abc import Mapping
+from ipaddress import IPv6Address
 
 import msgspec
 from msgspec import field
 
-from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
+from shoal.model.ids import ClusterID, NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.mesh import MeshTopology
 from shoal.model.objects import TunnelKey
 from shoal.model.replication.records import AssignedReplication
@@ -152,6 +154,16 @@ class MeshPart(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     peers: tuple[Peer, ...] = ()
     prefix6: str = ""
     ingress: AssignedNetwork | None = None
+
+
+def mesh_prefix6(cluster: ClusterID) -> str:
+    """Return the cluster's unique local IPv6 /96 (RFC 4193); every manager computes the same.
+
+    >>> mesh_prefix6(ClusterID("c1"))
+    'fdd0:f631:ca1d:dba8:db3b:cfcb::/96'
+    """
+    digest = hashlib.sha256(cluster.encode()).digest()
+    return f"{IPv6Address(bytes([0xFD, *digest[:11], 0, 0, 0, 0]))}/96"
 
 
 class NetworkEndpoint(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -2,7 +2,7 @@
 
 from ipaddress import IPv6Network
 
-from manager.dispatcher.assignments import mesh_prefix6
+from shoal.model.assignment import mesh_prefix6
 from shoal.model.ids import ClusterID
 
 
