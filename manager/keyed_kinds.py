@@ -52,6 +52,7 @@ from shoal.model.ingress.certificates import (
     CertificateRenewal,
     IngressCA,
 )
+from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import KeyedObject
@@ -203,6 +204,7 @@ KINDS = (
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeHold, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
     Kind(IngressSettings, Owner.CLUSTER, Lifetime.CUSTOM),
+    Kind(FrontProxies, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(Certificate, Owner.CLUSTER, Lifetime.CUSTOM),  # <source>/<digest of its names>
     Kind(CertificateOrder, Owner.CLUSTER, Lifetime.CUSTOM),  # <domain>
     Kind(CertificateRenewal, Owner.CLUSTER, Lifetime.CUSTOM),  # acme/<digest of its names>

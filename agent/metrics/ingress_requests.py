@@ -16,12 +16,13 @@ from shoal.model.ingress.traefik_source import PROXY_SERVICE, SOURCE_LABEL
 _log = structlog.get_logger(__name__)
 
 _SECONDS = 2.0
-# Managers name the routers for client requests `SCHEME-NAME.SERVICE`.
+# Managers name the routers for client requests `SCHEME-NAME.SERVICE`. The copies for trusted
+# proxies have marks such as `plain!` before the name.
 _SERIES = re.compile(
     r'(?P<series>traefik_router_requests_total\{.*?\bcode="(?P<code>\d+)",.*'
     r'router="(?:https?|redirect)-[^@]*\.(?P<service>[\w-]+)@file".*\}) (?P<value>\S+)'
 )
-_ROUTER = re.compile(r'router="https?-([^@]*)\.[\w-]+@file"')
+_ROUTER = re.compile(r'router="https?-(?:[a-z]+!)*([^@]*)\.[\w-]+@file"')
 
 Series = Mapping[tuple[str, str, str], int]
 """Traefik's counters by service, status and full series name."""

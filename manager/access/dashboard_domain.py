@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.access.sessions import Principal, Session, Sessions, used_link
 from manager.control.operations import Operations
 from manager.ingress.domain_ownership import host_owners, routed_services
+from manager.ingress.front_proxies import front_proxies
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain, SignInLink
@@ -16,6 +17,7 @@ from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.domain_label import parse_pasted_route
+from shoal.model.ingress.front_proxies import visitor_in
 
 _PRUNED_LINKS = 20
 
@@ -79,6 +81,10 @@ class OwnDomain:
             return False
         key = self._operations.sealer.open(record.sealed_key, record.id)
         return hmac.compare_digest(key, given.encode(errors="replace"))
+
+    def visitor(self, forwarded_for: str) -> str | None:
+        """Return the IP address of the visitor whose request the ingress has passed on."""
+        return visitor_in(forwarded_for, front_proxies(self._memory).trusted)
 
     async def new_code(self, principal: Principal) -> str:
         """Return a sign-in code that works on any manager, unlike those of `Sessions`."""

@@ -8,7 +8,7 @@ from manager.ingress.status import ingress_status
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.api import IngressRequest
 
 
 class IngressHandlers:
@@ -24,10 +24,13 @@ class IngressHandlers:
 
     @handles(shoal_routes.INGRESS_ENABLE)
     async def turn_on(self, call: Call) -> web.StreamResponse:
-        spec = await call.body(IngressSpec)
+        request = await call.body(IngressRequest)
+        spec = request.spec
         if call.flag("keep"):
             spec = ingress_status((await self._backend.read(call)).memory).spec
-        await self._backend.operations.ingress.turn_on(spec)
+        await self._backend.operations.ingress.turn_on(
+            spec, trusted_proxies=request.trusted_proxies, proxy_protocol=request.proxy_protocol
+        )
         return await self.status(call)
 
     @handles(shoal_routes.INGRESS_DISABLE)

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from manager.capabilities import has_capability
 from manager.control.services import Services, ServiceUpdate
 from manager.control.store_writer import StoreWriter
+from manager.ingress.front_proxies import changed_proxies, front_proxies
 from manager.ingress.port_conflicts import how_to_free, web_ports
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_service, proxy_spec
@@ -14,6 +15,7 @@ from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.validate.ingress import check_ingress
@@ -27,12 +29,22 @@ class IngressSwitch:
         self._view = view
         self._services = services
 
-    async def turn_on(self, spec: IngressSpec) -> None:
-        """Store the settings and deploy Traefik, restarting it only if changed or failed."""
+    async def turn_on(
+        self,
+        spec: IngressSpec,
+        *,
+        trusted_proxies: tuple[str, ...] | None = None,
+        proxy_protocol: tuple[str, ...] | None = None,
+    ) -> None:
+        """Store the settings and deploy Traefik, restarting it only if changed or failed.
+
+        A list of proxies that is None stays as it is.
+        """
         check_ingress(spec)
         _check_ca(spec.acme_ca)
 
-        def decide() -> tuple[Group, None]:
+        def decide() -> tuple[Group, FrontProxies]:
+            proxies = changed_proxies(self._view, trusted_proxies, proxy_protocol)
             _check_cluster(self._view)
             known = self._view.keyed(IngressSettings, SETTINGS)
             changes: tuple[Change, ...] = ()
@@ -42,11 +54,14 @@ class IngressSwitch:
                 )
             elif known.spec != spec:
                 changes = (Update(replace(known, spec=spec)),)
-            return Group(changes, "ingress settings changed"), None
+            if proxies != front_proxies(self._view):
+                is_stored = self._view.keyed(FrontProxies, SETTINGS) is not None
+                changes += (Update(proxies) if is_stored else Create(proxies),)
+            return Group(changes, "ingress settings changed"), proxies
 
-        await self._writer.write(decide)
+        proxies = await self._writer.write(decide)
         service = proxy_service(self._view)
-        wanted = proxy_spec(spec, service)
+        wanted = proxy_spec(spec, service, proxies)
         if service is None:
             await self._services.create(wanted)
             return

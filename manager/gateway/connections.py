@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 import structlog
 
+from manager.access.dashboard_domain import _Invited
 from manager.access.settings import Settings
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.tls import server_context_of
 from shoal.common.pki.tls_stream import TlsStream
-from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.delivery import INGRESS_KEY_HEADER
 
 _log = structlog.get_logger(__name__)
@@ -46,9 +46,9 @@ class _Credentials(NamedTuple):
 class Connections:
     """Relays TLS connections to the HTTP server, and tracks their peers."""
 
-    def __init__(self, settings: Settings, is_ingress_key: Callable[[str], bool]) -> None:
+    def __init__(self, settings: Settings, domain: _Invited) -> None:
         self._settings = settings
-        self._is_ingress_key = is_ingress_key
+        self._domain = domain
         self._peers: dict[asyncio.BaseTransport | None, Peer] = {}
         self._open: Counter[str] = Counter()
         self._unasked: dict[asyncio.StreamWriter, str] = {}
@@ -61,12 +61,10 @@ class Connections:
             self._peers.get(call.request.transport, Peer("", None)),
             call.request.headers,
         )
-        if not self._is_ingress_key(headers.get(INGRESS_KEY_HEADER, "")):
+        if not self._domain.is_ingress_key(headers.get(INGRESS_KEY_HEADER, "")):
             return peer
-        # Traefik appends its client's address. It keeps earlier entries only if that client
-        # is a trusted load balancer, which wrote the last of them.
-        chain = [entry.strip() for entry in headers.get("X-Forwarded-For", "").split(",")]
-        return Peer(next(filter(is_ip_address, chain[-2:]), peer.address), None)
+        visitor = self._domain.visitor(headers.get("X-Forwarded-For", ""))
+        return Peer(visitor or peer.address, None)
 
     async def serve(
         self,

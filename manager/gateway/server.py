@@ -33,7 +33,7 @@ class DashboardServer(TaskOwner):
     def __init__(self, backend: Backend, config: HostConfig) -> None:
         super().__init__()
         self._access = access = backend.access
-        self._connections = Connections(access.settings, access.domain.is_ingress_key)
+        self._connections = Connections(access.settings, access.domain)
         hosts = HostResources(backend, config)
         limits = StoreLimits(access, hosts)
         access.admit_names = limits.admit_names

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from manager.ingress.front_proxies import front_proxies
 from manager.ingress.middlewares_and_services import TO_HTTPS
 from manager.serving import is_down
 from manager.store.encryption import Sealer
@@ -37,12 +38,13 @@ def with_dashboard(routing: Routing, view: View, sealer: Sealer) -> Routing:
     if record is None or settings is None:
         return routing
     key = sealer.open(record.sealed_key, record.id).decode()
+    # A trusted proxy may pass on a visitor's own X-Real-Ip. `proxied_routes` sets the strategy.
+    client: Options = {"requestHeaderName": "X-Real-Ip"}
+    if front_proxies(view).trusted:
+        client = {"ipStrategy": {"depth": 0}}
     middlewares = {
         f"{_NAME}-limit": {
-            "inFlightReq": {
-                "amount": _REQUESTS_PER_CLIENT,
-                "sourceCriterion": {"requestHeaderName": "X-Real-Ip"},
-            }
+            "inFlightReq": {"amount": _REQUESTS_PER_CLIENT, "sourceCriterion": client}
         },
         f"{_NAME}-key": {"headers": {"customRequestHeaders": {INGRESS_KEY_HEADER: key}}},
         # Long enough for a health check to notice a manager that has stopped.

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.ingress.certificates.delivery import certificate_delivery
 from manager.ingress.dashboard_route import with_dashboard
 from manager.ingress.domain_ownership import names_for_certificates
+from manager.ingress.proxied_routes import with_proxied_routes
 from manager.ingress.routing_table import RoutingTable, routing_table
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
 from manager.serving import holds_requests, is_down, is_wanted_and_running
@@ -25,6 +26,7 @@ from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, KeyPair
 from shoal.model.ingress.delivery import ROUTING_ID, Routing
+from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import Node, Service, StoredObject, Task
 from shoal.model.rollouts import AppRollout
@@ -70,7 +72,9 @@ class IngressDelivery:
                 return obj.uid
             case Node():
                 return is_down(obj), obj.addr, obj.spec.role, obj.manager and obj.manager.addr
-            case AccessSettings() | Canary() | DashboardDomain() | ServiceStop():
+            case (
+                AccessSettings() | Canary() | DashboardDomain() | FrontProxies() | ServiceStop()
+            ):
                 return obj
             case Certificate() | CertificateOrder() | ExposedPorts() | IngressSettings():
                 return obj
@@ -96,6 +100,7 @@ class IngressDelivery:
         if proxy_service(self._view) is not None:
             self._table = routing_table(self._view)
             routing = with_dashboard(self._table.routing, self._view, self._sealer)
+            routing = with_proxied_routes(routing, self._view)
         names = names_for_certificates(self._view)
         if names != self._names:
             delivery = certificate_delivery(self._view, self._sealer)

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from manager.capabilities import has_capability
+from manager.ingress.front_proxies import proxy_status
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import (
     ingress_nodes,
@@ -30,7 +31,9 @@ def ingress_status(view: View) -> IngressStatus:
     settings, service = view.keyed(IngressSettings, SETTINGS), proxy_service(view)
     spec = settings.spec if settings is not None else IngressSpec()
     if service is None:
-        return IngressStatus(on=False, configured=settings is not None, spec=spec)
+        return IngressStatus(
+            on=False, configured=settings is not None, spec=spec, proxies=proxy_status(view)
+        )
     container = service.spec.task_template.container_spec
     current = [
         task
@@ -62,6 +65,7 @@ def ingress_status(view: View) -> IngressStatus:
         has_mesh=has_mesh(view),
         image=container.image if container else "",
         pinned_image=OFFICIAL_IMAGE if spec.traefik in (AUTO, IMAGE) else "",
+        proxies=proxy_status(view),
     )
 
 

@@ -7,6 +7,7 @@ from manager.view import View
 from shoal.model.constraints import matches, parse
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import INGRESS_PORTS
+from shoal.model.ingress.front_proxies import FrontProxies, with_proxy_flags
 from shoal.model.ingress.proxy_options import PROXY_OPTIONS
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.ingress.traefik_source import (
@@ -31,7 +32,9 @@ from shoal.model.spec.task import Placement, RestartPolicy, TaskSpec
 _SECOND = 1_000_000_000
 
 
-def proxy_spec(spec: IngressSpec, current: Service | None = None) -> ServiceSpec:
+def proxy_spec(
+    spec: IngressSpec, current: Service | None = None, proxies: FrontProxies | None = None
+) -> ServiceSpec:
     """Return Traefik's service spec; agents add its binary, flags and config file."""
     constraints = [f"engine.labels.{CAPABLE_LABEL}==true"]
     if spec.node_label:
@@ -44,7 +47,7 @@ def proxy_spec(spec: IngressSpec, current: Service | None = None) -> ServiceSpec
                 PROXY_OPTIONS,
                 image=_image(spec.traefik, current),
                 labels={SOURCE_LABEL: spec.traefik},
-                args=spec.traefik_arguments,
+                args=with_proxy_flags(spec.traefik_arguments, proxies),
             ),
             placement=Placement(constraints=tuple(constraints)),
             restart_policy=RestartPolicy(condition="any", delay=_SECOND),

@@ -223,7 +223,14 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.IMAGE_USE_CHECK: Example(given={"image": "a"}),
     shoal_routes.IMAGE_NAMES_CHECK: Example(body={"given": ["a:1"], "pulled": ["a:2"]}),
     # No node has the label, so nothing is started or pulled.
-    shoal_routes.INGRESS_ENABLE: Example(body={"NodeLabel": "a=b", "Traefik": "/nosuch"}),
+    shoal_routes.INGRESS_ENABLE: Example(
+        body={
+            "NodeLabel": "a=b",
+            "Traefik": "/nosuch",
+            "TrustedProxies": ["192.0.2.0/24"],
+            "ProxyProtocol": [],
+        }
+    ),
     # These bodies are rejected in the end, so the cluster sends nothing and opens no port.
     shoal_routes.CERTIFICATE_ADD: Example(body={"Pem": "none"}),
     shoal_routes.CHANNEL_SET: Example(body={"Kind": "mail", "URL": "a"}),

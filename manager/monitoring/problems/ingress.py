@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Sequence
 from datetime import datetime
 
+from manager.ingress.front_proxies import forgery_risks
 from manager.ingress.port_conflicts import web_ports
 from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.facts import Facts
@@ -70,6 +71,24 @@ def missing_ingress(view: View) -> Iterator[Problem]:
                 request=Request(path=f"{INGRESS_ENABLE.path()}?keep=1"),
             ),
         ),
+    )
+
+
+def forgeable_addresses(view: View) -> Iterator[Problem]:
+    """Yield a problem if the ingress believes what visitors say about their IP address."""
+    if proxy_service(view) is None or not (risks := list(forgery_risks(view))):
+        return
+    yield Problem(
+        id="ingress/forged-addresses",
+        kind=ProblemKind.ROUTE,
+        severity=Severity.WARNING,
+        title="Visitors can forge their IP address",
+        reason=sentences(
+            f"The setting {risks[0]}",
+            "Remove it, and name only your proxies, with `shoal ingress on --trusted-proxy"
+            " CIDR` or `--proxy-protocol CIDR`",
+        ),
+        actions=(Action(label="Show the settings", command="shoal ingress status"),),
     )
 
 

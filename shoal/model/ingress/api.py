@@ -1,7 +1,7 @@
 """The bodies of `/shoal/v1/ingress`.
 
-`GET` returns an `IngressStatus`. `POST` turns the ingress on with an `IngressSpec` (with
-`?keep=1`, the stored one), and `DELETE` turns it off.
+`GET` returns an `IngressStatus`. `POST` turns the ingress on with an `IngressRequest` (with
+`?keep=1`, the stored settings), and `DELETE` turns it off.
 """
 
 import msgspec
@@ -31,6 +31,27 @@ class IngressSpec(
     node_label: str = ""
     traefik: str = AUTO
     traefik_arguments: tuple[str, ...] = ()
+
+
+class IngressRequest(IngressSpec, frozen=True, kw_only=True):
+    """The settings, and the IP ranges of `FrontProxies`. A list that is left out is kept."""
+
+    trusted_proxies: tuple[str, ...] | None = None
+    proxy_protocol: tuple[str, ...] | None = None
+
+    @property
+    def spec(self) -> IngressSpec:
+        return IngressSpec(
+            **{name: getattr(self, name) for name in IngressSpec.__struct_fields__}
+        )
+
+
+class ProxyStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
+    """The proxies in front of the ingress; `warnings` say who else can forge an address."""
+
+    trusted_proxies: tuple[str, ...] = ()
+    proxy_protocol: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
 
 
 class IngressHost(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
@@ -72,6 +93,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
         image: the image of Traefik's service.
         pinned_image: the image that this manager's version pins; empty if the settings name
             another source.
+        proxies: None from a manager before 0.4.
     """
 
     on: bool
@@ -83,3 +105,4 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     has_mesh: bool = False
     image: str = ""
     pinned_image: str = ""
+    proxies: ProxyStatus | None = None

@@ -15,6 +15,8 @@ LOCAL_ENTRY_POINT, LOCAL_PORT = "local", 8082
 """Traefik's loopback entry point, used by the agent and by Traefik's own subrequests."""
 ABOVE_ALL_LABELS = 10**15 + 1
 """A router priority; even the next lower one is higher than a label can set."""
+BELOW_SECURE_ROUTES = -3 * 10**15
+"""Added to the priorities on port 80 while a trusted proxy gets the HTTPS routes there."""
 TO_MANAGERS = "managers"
 """The name of Traefik's transport to the dashboard."""
 INGRESS_KEY_HEADER = "X-Shoal-Ingress-Key"

@@ -95,7 +95,7 @@ def own_traefik(tmp_path: Path) -> Iterator[Traefik]:
     yield from started(tmp_path)
 
 
-def started(directory: Path) -> Iterator[Traefik]:
+def started(directory: Path, *more: str) -> Iterator[Traefik]:
     found = Traefik(directory)
     (found.directory / "watched").mkdir()
     flags = [f"--entrypoints.{name}.address=127.0.0.1:{n}" for name, n in found.ports.items()]
@@ -103,7 +103,7 @@ def started(directory: Path) -> Iterator[Traefik]:
     with (
         (found.directory / "log").open("w") as log,
         subprocess.Popen(
-            [tool("traefik"), *flags_with(flags)], stdout=log, stderr=log
+            [tool("traefik"), *flags_with([*flags, *more])], stdout=log, stderr=log
         ) as process,
     ):
         yield found
