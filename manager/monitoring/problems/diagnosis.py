@@ -95,6 +95,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.route_problems(facts, broken),
         *unserved_domains(view),
         *ingress.missing_ingress(view),
+        *ingress.forgeable_addresses(view),
         *ingress.failing_routes(
             view, facts, broken | {route.service for route in facts.routes}
         ),

@@ -8,6 +8,7 @@ from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
+from shoal.cli.ingress.proxies import add_proxy_arguments, print_proxies, with_proxies
 from shoal.cli.ingress.upgrade import print_upgrade_hint, upgrade_traefik
 from shoal.cli.tables import print_table
 from shoal.common.deploy_checks.dns_advice import await_address_checks
@@ -48,6 +49,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="append",
         help="a flag of Traefik without its dashes, such as accesslog=true; may be repeated",
     )
+    add_proxy_arguments(on)
     off = commands.add_parser("off", help="free the ports; settings and certificates are kept")
     status = commands.add_parser("status", help="show nodes, routes and their problems")
     status.add_argument("--json", action="store_true", help="print JSON")
@@ -75,7 +77,8 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         given["acme_ca"] = read_pem_files([file])
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
     cluster = RemoteCluster(client)
-    status = await switch_on(cluster, msgspec.structs.replace(before.spec, **given))
+    spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
+    status = await switch_on(cluster, spec)
     _print(await await_address_checks(cluster, status))
     return 0
 
@@ -108,6 +111,7 @@ def _print(status: IngressStatus) -> None:
             print(f"  {flag} {value}")
     for argument in status.spec.traefik_arguments:
         print(f"  --traefik-arg {argument[2:]}")
+    print_proxies(status)
     print()
     hosts = [
         (host.name, ", ".join(host.public_addresses) or host.address, host.state, host.message)
