@@ -12,6 +12,7 @@ from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.controller import EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.controller import ProxyController
+from agent.ingress.health_url import node_health
 from agent.ingress.proxy import Proxy, Wanted
 from agent.ingress.request_holding import Wake
 from agent.network.host_network import HostNetwork
@@ -86,9 +87,10 @@ class Proxies:
         certificates = tuple(
             msgspec.json.decode(secrets[key].data, type=KeyPair) for key in routing.certificates
         )
+        health = node_health(assignments)
         for task in _proxy_tasks(assignments):
             stopping = task.desired_state >= TaskState.SHUTDOWN
-            self._proxy(task.id).want(Wanted(routing, certificates, stopping))
+            self._proxy(task.id).want(Wanted(routing, certificates, stopping, health))
 
     async def run(self, on_change: Callable[[], None]) -> None:
         """Keep all Traefik tasks configured; call `on_change` if `loaded` may change."""

@@ -16,6 +16,7 @@ import structlog
 from agent.disk.secrets_and_configs import write_file
 from agent.engine.container import Container
 from agent.ingress.default_certificate import self_signed
+from agent.ingress.health_url import NodeHealth
 from agent.ingress.loopback import TraefikClient, open_loopback
 from agent.ingress.reload_timer import ReloadTimer
 from agent.ingress.request_holding import HeldConnections, Wake
@@ -52,6 +53,7 @@ class Wanted(msgspec.Struct, frozen=True):
     routing: Routing
     certificates: tuple[KeyPair, ...]
     stopping: bool
+    health: NodeHealth = NodeHealth()
 
 
 class Proxy:
@@ -231,7 +233,7 @@ class Proxy:
                 _log.warning("Traefik has not loaded its routes yet", container=container)
                 if (last := self._accepted) is not None:
                     routing = with_servers_of(wanted.routing, last.routing)
-                    written = Wanted(routing, last.certificates, wanted.stopping)
+                    written = Wanted(routing, last.certificates, wanted.stopping, wanted.health)
                     probe = await asyncio.to_thread(self._write, written)
             pause = min(pause * 1.25, _LAST_POLL_SECONDS)
         self._accepted = written
@@ -285,6 +287,7 @@ class Proxy:
             self_signed(),
             stopping=wanted.stopping,
             again=again,
+            health=wanted.health,
         )
         # Traefik reloads on every event in its directory; a rename is a single event.
         write_file(self._directory / "next", file.content, _FOR_TRAEFIK)

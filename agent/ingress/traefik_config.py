@@ -7,6 +7,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from agent.ingress.health_url import NodeHealth, health_routes
 from shoal.model.ingress.certificates import CHALLENGE_PATH, KeyPair
 from shoal.model.ingress.delivery import (
     ABOVE_ALL_LABELS,
@@ -97,6 +98,7 @@ def configuration_of(
     *,
     stopping: bool = False,
     again: bool = False,
+    health: NodeHealth | None = None,
 ) -> Configuration:
     """Build Traefik's file. If `stopping`, responses get `Connection: close`.
 
@@ -116,6 +118,9 @@ def configuration_of(
     # Only the cluster's own tokens: an app may answer challenges itself, as mail servers do.
     for number, token in enumerate(filter(_TOKEN.fullmatch, sorted(routing.challenges))):
         routers[f"challenge-{number}"] = _router(HTTP, CHALLENGE_PATH + token, "challenges")
+    health_routers, answers = health_routes(health or NodeHealth())
+    routers |= health_routers
+    middlewares |= answers
     routers["version"] = _router(LOCAL_ENTRY_POINT, VERSION_PATH, "api@internal")
     file: Options = {
         "http": {"routers": routers, "services": services, "middlewares": middlewares}

@@ -16,7 +16,7 @@ from manager.ingress.routing_table import RoutingTable, routing_table
 from manager.ingress.traefik_service import is_proxy_spec, proxy_service
 from manager.serving import holds_requests, is_down, is_wanted_and_running
 from manager.store.encryption import Sealer
-from manager.view import View
+from manager.view import View, is_shutting_down
 from shoal.model.access.records import AccessSettings, DashboardDomain
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.assignment import Assignments, Payload
@@ -25,11 +25,13 @@ from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, KeyPair
-from shoal.model.ingress.delivery import ROUTING_ID, Routing
+from shoal.model.ingress.delivery import LEAVING_ID, ROUTING_ID, Routing
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.objects import Node, Service, StoredObject, Task
 from shoal.model.rollouts import AppRollout
+from shoal.model.shutdowns import NodeShutdown
+from shoal.model.states import Availability
 
 _log = structlog.get_logger(__name__)
 
@@ -53,7 +55,7 @@ class IngressDelivery:
         if isinstance(event.object, Certificate | CertificateOrder | IngressSettings):
             self._names = None
         if self._table is None or self._matters(event.before) == self._matters(event.after):
-            return False
+            return _says_leaving(event.before) != _says_leaving(event.after)
         self._table = None
         return True
 
@@ -93,7 +95,9 @@ class IngressDelivery:
             except Exception:  # noqa: BLE001 - the last routes stay, and tasks are still assigned
                 _log.exception("routes of the ingress not built")
         # The routes come first: they must be in the first message if the set is split.
-        return replace(assignments, secrets={**self._secrets, **assignments.secrets})
+        is_leaving = is_shutting_down(self._view, node) or _says_leaving(self._view.node(node))
+        mark = {LEAVING_ID: Payload(id=LEAVING_ID, data=b"1")} if is_leaving else {}
+        return replace(assignments, secrets={**mark, **self._secrets, **assignments.secrets})
 
     def _build(self) -> None:
         routing = Routing(on=False)
@@ -122,6 +126,12 @@ class IngressDelivery:
         )
         data = msgspec.json.encode(routing, order="deterministic")
         self._secrets = {ROUTING_ID: Payload(id=ROUTING_ID, data=data), **self._certificates}
+
+
+def _says_leaving(obj: StoredObject | None) -> bool:
+    """Whether an object means that load balancers should stop using its node."""
+    is_drained = isinstance(obj, Node) and obj.spec.availability == Availability.DRAIN
+    return is_drained or isinstance(obj, NodeShutdown)
 
 
 def _has_address(pair: KeyPair) -> bool:

@@ -6,6 +6,7 @@ from msgspec.structs import asdict
 
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressRequest, IngressSpec, IngressStatus
+from shoal.model.ingress.delivery import HEALTH_PATH
 from shoal.model.ingress.front_proxies import PROXY_PROTOCOL, TRUSTED_PROXY
 
 _FLAGS = (
@@ -47,5 +48,7 @@ def print_proxies(status: IngressStatus) -> None:
     for flag, name, _ in _FLAGS:
         if ranges := getattr(status.proxies, name):
             print(f"  {flag} {','.join(ranges)}")
+    if status.proxies.trusted_proxies or status.proxies.proxy_protocol:
+        print(f"Health check for load balancers: http://NODE_IP{HEALTH_PATH}")
     for warning in status.proxies.warnings:
         print(f"Warning: {warning}.")

@@ -11,6 +11,9 @@ from shoal.model.ids import ServiceID
 from shoal.model.ingress.traefik_options import Options
 
 ROUTING_ID = "ingress/routing"
+LEAVING_ID = "ingress/leaving"
+"""A secret that a node has while it is drained or shutting down; its content has no meaning."""
+HEALTH_PATH = "/.well-known/shoal/health"
 LOCAL_ENTRY_POINT, LOCAL_PORT = "local", 8082
 """Traefik's loopback entry point, used by the agent and by Traefik's own subrequests."""
 ABOVE_ALL_LABELS = 10**15 + 1

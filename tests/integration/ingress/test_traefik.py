@@ -50,9 +50,9 @@ class Traefik:
     async def load(self, apps: Apps, *, stopping: bool = False) -> None:
         await self.load_routing(apps.table().routing, stopping=stopping)
 
-    async def load_routing(self, routing: Routing, *, stopping: bool = False) -> None:
+    async def load_routing(self, routing: Routing, **more: Any) -> None:
         deadline = asyncio.get_running_loop().time() + 90
-        file = configuration_of(routing, (), self_signed(), stopping=stopping)
+        file = configuration_of(routing, (), self_signed(), **more)
         content = file.content.replace(b":%d/" % LOCAL_PORT, b":%d/" % self.ports["local"])
         content = content.replace(b':%d"' % HOLD_PORT, b':%d"' % self.hold_port)
         (self.directory / "next").write_bytes(content)
