@@ -117,7 +117,11 @@ def configuration_of(
     services["challenges"] = {"loadBalancer": {"servers": [responder]}}
     # Only the cluster's own tokens: an app may answer challenges itself, as mail servers do.
     for number, token in enumerate(filter(_TOKEN.fullmatch, sorted(routing.challenges))):
-        routers[f"challenge-{number}"] = _router(HTTP, CHALLENGE_PATH + token, "challenges")
+        plain = routers[f"challenge-{number}"] = _router(
+            HTTP, CHALLENGE_PATH + token, "challenges"
+        )
+        # The authority follows a CDN's redirect to HTTPS.
+        routers[f"challenge-{number}-tls"] = plain | {"entryPoints": [HTTPS], "tls": {}}
     health_routers, answers = health_routes(health or NodeHealth())
     routers |= health_routers
     middlewares |= answers

@@ -2,11 +2,15 @@
 
 from collections.abc import Collection, Sequence
 
+from msgspec.structs import replace
+
 from shoal.model.api.domains import DnsCheck, DnsState
 from shoal.model.formats.addresses import family_of
 from shoal.model.formats.wording import first_names
+from shoal.model.ingress.front_proxies import is_within
 
 _NAMED = 10
+_TO_PROXY = "Point it to your load balancer, CDN or tunnel."
 
 
 def dns_check(domain: str, found: Collection[str], serving: Sequence[str]) -> DnsCheck:
@@ -31,6 +35,40 @@ def dns_check(domain: str, found: Collection[str], serving: Sequence[str]) -> Dn
         f" a CDN or a router that forwards to the nodes. {_advice(serving, 'Otherwise set')}"
     )
     return DnsCheck(state=DnsState.ELSEWHERE, addresses=addresses, message=message)
+
+
+def dns_check_behind_proxies(
+    domain: str,
+    found: Collection[str],
+    serving: Sequence[str],
+    proxies: Sequence[str],
+    of_nodes: Collection[str],
+) -> DnsCheck:
+    """Judge a domain that may point to a proxy. `of_nodes` includes nodes that are down.
+
+    `proxies` are the ranges from which they connect. Their public addresses may differ.
+    """
+    if not found:
+        message = f"{domain} does not resolve yet. {_TO_PROXY}"
+        return DnsCheck(state=DnsState.MISSING, message=message)
+    outside = sorted(set(found) - {*of_nodes, *serving})
+    known = [address for address in outside if is_within(address, proxies)]
+    check = dns_check(domain, found, [*serving, *known])
+    if check.state is DnsState.OK:
+        return check
+    if len(outside) == len(found):
+        listed = first_names([address for address in outside if address not in known], _NAMED)
+        message = (
+            f"{domain} points to {listed}, which Shoal cannot check. That is right if it is"
+            " your proxy's public address."
+        )
+        return DnsCheck(state=DnsState.ELSEWHERE, addresses=check.addresses, message=message)
+    if check.state is DnsState.PARTLY:
+        return check
+    listed = first_names(check.addresses, _NAMED)
+    return replace(
+        check, message=f"{domain} points to {listed}, where no node is up. {_TO_PROXY}"
+    )
 
 
 def _kind(address: str) -> str:

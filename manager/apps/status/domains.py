@@ -10,9 +10,10 @@ from manager.apps.records.settings import added_domains
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.status import status_of
-from manager.ingress.dns_check import dns_check
+from manager.ingress.dns_check import dns_check, dns_check_behind_proxies
 from manager.ingress.dns_lookup import Resolve
 from manager.ingress.domain_ownership import dashboard_domain
+from manager.ingress.front_proxies import front_proxies
 from manager.ingress.routing_table import routing_table
 from manager.ingress.status import ingress_status
 from manager.serving import is_down
@@ -118,7 +119,7 @@ async def checked(
     domains = (
         replace(
             row,
-            dns=dns_check(host, found[host], serving) if host in found else _no_answer(host),
+            dns=_check(view, host, found[host], serving) if host in found else _no_answer(host),
             certificate=status_of(inventory, host, now) if host in inventory.names else None,
             problem=row.problem if ingress.on else _INGRESS_OFF,
         )
@@ -131,6 +132,16 @@ async def checked(
         is_ingress_on=ingress.on,
         has_acme=bool(directory_of(ingress.spec)),
     )
+
+
+def _check(view: View, host: str, found: set[str], serving: Sequence[str]) -> DnsCheck:
+    proxies = front_proxies(view)
+    if not (ranges := (*proxies.trusted, *proxies.proxy_protocol)):
+        return dns_check(host, found, serving)
+    of_nodes = {
+        ip for node in view.nodes() for ip in (node.addr, *public_addresses_of(view, node))
+    }
+    return dns_check_behind_proxies(host, found, serving, ranges, of_nodes)
 
 
 def _host(row: DomainStatus) -> str:

@@ -48,7 +48,9 @@ class ChallengeCheck:
         port: int = 80,
         seconds: float = 30.0,
         resolve: Resolve = resolve_addresses,
+        tls_port: int = 443,
     ) -> None:
+        self._tls_port = tls_port
         self._view = view
         self._port = port
         self._seconds = seconds
@@ -147,10 +149,9 @@ class ChallengeCheck:
             scheme="http", host=node.addr, port=self._port, path=CHALLENGE_PATH + token
         )
         try:
-            async with session.get(url, allow_redirects=False) as answer:
-                if answer.status != 200:
-                    return _Failure(f"status {answer.status}")
-                body = await read_small_body(answer, _MAX_BODY)
+            status, body = await self._get(session, url)
+            if status != 200:
+                return _Failure(f"status {status}")
         except (aiohttp.ClientConnectorError, TimeoutError) as error:
             return _Failure(failure_reason(error), is_closed=True)
         except (aiohttp.ClientError, OSError, ResourceExhausted) as error:
@@ -158,3 +159,21 @@ class ChallengeCheck:
         return (
             None if body.strip() == response.encode() else _Failure("another server responds")
         )
+
+    async def _get(self, session: aiohttp.ClientSession, url: URL) -> tuple[int, bytes]:
+        """Follow a redirect to HTTPS on the same node. Like the authority, verify nothing."""
+        name = session.headers["Host"]
+        async with session.get(url, allow_redirects=False) as answer:
+            same = (f"https://{name}{url.path}", f"https://{name}:443{url.path}")
+            if answer.headers.get("Location") not in same:
+                return await _result(answer)
+        secure = url.with_scheme("https").with_port(self._tls_port)
+        async with session.get(
+            secure, allow_redirects=False, ssl=False, server_hostname=name
+        ) as answer:
+            return await _result(answer)
+
+
+async def _result(answer: aiohttp.ClientResponse) -> tuple[int, bytes]:
+    body = await read_small_body(answer, _MAX_BODY) if answer.status == 200 else b""
+    return answer.status, body

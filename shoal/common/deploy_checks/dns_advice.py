@@ -24,6 +24,9 @@ async def await_address_checks(cluster: Cluster, status: IngressStatus) -> Ingre
 
 def dns_advice(status: IngressStatus) -> Iterator[str]:
     """Yield the sentences that tell a user which DNS records to create."""
+    if status.proxies and (status.proxies.trusted_proxies or status.proxies.proxy_protocol):
+        yield "Point your domains to your load balancer, CDN or tunnel."
+        return
     if not status.has_mesh:
         yield _records("A", [host.address for host in status.hosts])
         return

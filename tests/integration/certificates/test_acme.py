@@ -3,6 +3,7 @@
 import base64
 import contextlib
 import os
+import ssl
 from collections.abc import AsyncIterator, Iterator, Sequence
 from datetime import datetime, timedelta
 from ipaddress import IPv4Address
@@ -15,6 +16,7 @@ from aiohttp.test_utils import RawTestServer
 from msgspec.structs import replace
 from typing_extensions import override
 
+from agent.ingress.default_certificate import self_signed
 from manager.ingress.certificates.accounts import Accounts
 from manager.ingress.certificates.acme_client import ari_id
 from manager.ingress.certificates.challenge_check import (
@@ -265,6 +267,29 @@ async def test_closed_port_on_node_outside_dns_does_not_block_order(
     async with leader.leading():
         await leader.until(lambda: leader.status(NAME).state != "pending")
         assert (leader.status(NAME).state, leader.status(NAME).source) == ("ready", Source.ACME)
+
+
+@pytest.mark.parametrize("host", [NAME, "other.test"])
+async def test_check_follows_only_a_nodes_redirect_to_https(tmp_path: Path, host: str) -> None:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        if request.secure:
+            return web.Response(text="response")
+        return web.Response(status=308, headers={"Location": f"https://{host}{request.path}"})
+
+    (pem := tmp_path / "pem").write_text(self_signed().chain + self_signed().key)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(pem)
+    view = tables_of([make_node("n1", addr=ADDRESS), *ingress_on("n1")])
+    async with contextlib.AsyncExitStack() as stack:
+        await stack.enter_async_context(RawTestServer(answer, host=ADDRESS, port=HTTP_PORT))
+        secure = RawTestServer(answer, host=ADDRESS)
+        await secure.start_server(ssl=context)
+        stack.push_async_callback(secure.close)
+        if host != NAME:
+            stack.enter_context(pytest.raises(NotAnswered, match="status 308"))
+        cdn = resolving_to("203.0.113.1")
+        check = ChallengeCheck(view, HTTP_PORT, 0, cdn, tls_port=secure.port)
+        await check.wait_until_answered(NAME, "token", "response")
 
 
 async def test_unresolved_domain_is_ordered_at_the_second_try(leader: Leader) -> None:

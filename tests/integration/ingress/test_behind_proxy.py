@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import re
 from collections.abc import AsyncIterator, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -14,6 +15,7 @@ from agent.metrics.ingress_requests import parse_requests, requests_by_route
 from manager.ingress.proxied_routes import with_proxied_routes
 from manager.ingress.traefik_service import proxy_spec
 from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.certificates import CHALLENGE_PATH
 from shoal.model.ingress.delivery import Routing
 from shoal.model.ingress.front_proxies import FrontProxies, with_proxy_flags
 from shoal.model.ingress.routes import NO_SERVICE
@@ -243,3 +245,14 @@ async def test_dashboard_answers_a_proxy_on_port_80(traefik: Traefik, tmp_path: 
         assert (seen["name"], seen["X-Forwarded-For"]) == ("m1", f"192.0.2.7, {PROXY}")
         assert (await get(traefik, url, STRANGER, **SECURE)).status == 301
         assert (await get(traefik, f"https://{dashboard.DOMAIN}", STRANGER)).status == 200
+
+
+async def test_challenge_goes_to_the_agent_on_both_ports(traefik: Traefik, a: int) -> None:
+    apps = behind(Apps(labelled("x_a", f"a.test:{a}")))
+    await load(traefik, apps, replace(apps.table().routing, challenges={"token": "response"}))
+    for scheme in ("http", "https"):
+        await get(traefik, f"{scheme}://a.test{CHALLENGE_PATH}token", **SECURE)
+        assert (await get(traefik, f"{scheme}://a.test{CHALLENGE_PATH}own", **SECURE)).ok
+    metrics = await send(traefik.ports["local"], "http://localhost/metrics", "127.0.0.1")
+    routers = re.findall(r'router="([^"]*)",service="challenges@file"', await metrics.text())
+    assert len(set(routers)) == 2
