@@ -106,8 +106,10 @@ def started(directory: Path, *more: str) -> Iterator[Traefik]:
             [tool("traefik"), *flags_with([*flags, *more])], stdout=log, stderr=log
         ) as process,
     ):
-        yield found
-        process.kill()
+        try:
+            yield found
+        finally:
+            process.kill()
 
 
 @asynccontextmanager
