@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 import structlog
 
-from manager.access.dashboard_domain import _Invited
+from manager.access.dashboard_domain import OwnDomain
 from manager.access.settings import Settings
 from shoal.common.engine_http import reverse_proxy
 from shoal.common.engine_http.call import Call
@@ -46,7 +46,7 @@ class _Credentials(NamedTuple):
 class Connections:
     """Relays TLS connections to the HTTP server, and tracks their peers."""
 
-    def __init__(self, settings: Settings, domain: _Invited) -> None:
+    def __init__(self, settings: Settings, domain: OwnDomain) -> None:
         self._settings = settings
         self._domain = domain
         self._peers: dict[asyncio.BaseTransport | None, Peer] = {}

@@ -1,6 +1,7 @@
 """The flags of `shoal ingress on` for load balancers, CDNs and tunnels."""
 
 import argparse
+from typing import Any
 
 from msgspec.structs import asdict
 
@@ -30,7 +31,7 @@ def with_proxies(
     spec: IngressSpec, arguments: argparse.Namespace, before: IngressStatus
 ) -> IngressRequest:
     """Add the given flags to the settings. Commas and white space also separate ranges."""
-    lists = {}
+    lists: dict[str, Any] = {}
     for flag, name, _ in _FLAGS:
         if (given := getattr(arguments, name, None)) is None:
             continue
