@@ -58,6 +58,7 @@ from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
+from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.recreation import Recreation
 from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
@@ -139,6 +140,7 @@ KINDS = (
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(SettingsHold, Owner.APP, Lifetime.DATA),
@@ -157,6 +159,7 @@ KINDS = (
     Kind(DeployerSidecar, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(AnonymousVolumes, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(ExposedPorts, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(TaskMoves, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(NamespaceOwners, Owner.TASK, Lifetime.CUSTOM),
     Kind(NetworkDemand, Owner.NETWORK, Lifetime.CUSTOM),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),

@@ -57,6 +57,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.rebalancing import RebalancedServices
 from shoal.model.recreation import Recreation
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
@@ -109,6 +110,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | AddressPlan()
                 | AppEdits()
                 | AppOrigin()
+                | RebalancedServices()
                 | AppRollout()
                 | AppLedger()
                 | RolloutCheck()

@@ -92,9 +92,13 @@ def is_periodic(spec: ServiceSpec) -> bool:
     return job_schedule(spec) not in ("", shoal_labels.AT_UPDATES)
 
 
-def is_rebalanced(spec: ServiceSpec) -> bool:
-    """Whether `shoal.rebalance` lets tasks move to new or less loaded nodes."""
-    is_on = shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE)
+def is_rebalanced(spec: ServiceSpec, *, default: bool = False) -> bool:
+    """Whether `shoal.rebalance` lets tasks move to new or less loaded nodes.
+
+    Without the label, the `default` holds only for a service that moves start-first.
+    """
+    default = default and moves_start_first(spec)
+    is_on = shoal_labels.is_on(spec.labels, shoal_labels.REBALANCE, default=default)
     return is_on and mode_of(spec) is Mode.REPLICATED and not local_volumes(spec)
 
 

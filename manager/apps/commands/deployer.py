@@ -322,6 +322,8 @@ class Deployer:
         records = AppRecords(self._operations, self._clock, intent.app.name)
         if isinstance(intent, Deploy) and intent.origin is not None:
             await records.set_origin(intent.origin)
+        if isinstance(intent, Deploy):
+            await records.rebalance(intent.app.services.keys())
         if isinstance(intent, Edit | Scale):
             await records.record_edits([step.spec_change for step in plan.services])
 

@@ -19,6 +19,7 @@ from shoal.common.engine_http.callers import current_caller
 from shoal.model.apps.records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
+from shoal.model.rebalancing import RebalancedServices
 from shoal.model.rollouts import AppRollout
 
 _log = structlog.get_logger(__name__)
@@ -55,6 +56,25 @@ class AppRecords:
             if stored.origin == origin:
                 return None
             return Update(replace(stored, origin=origin, updated_at=now))
+
+        await self._write(decide)
+
+    async def rebalance(self, services: Collection[str]) -> None:
+        """Let these services be rebalanced by default, and forget those that are gone."""
+
+        def decide() -> Change | None:
+            view, now = self._memory, self._clock.now()
+            stored = view.keyed(RebalancedServices, self._app)
+            kept = filter(view.service_named, stored.names) if stored else ()
+            names = tuple(sorted({*kept, *services}))
+            if stored is None:
+                identity = RebalancedServices.id_for(self._app)
+                return Create(
+                    RebalancedServices(id=identity, created_at=now, updated_at=now, names=names)
+                )
+            if stored.names == names:
+                return None
+            return Update(replace(stored, names=names, updated_at=now))
 
         await self._write(decide)
 

@@ -16,6 +16,7 @@ from shoal.model.alerts import (
 )
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
+    ON_ONE_NODE,
     PARTLY_UPDATED,
     Problem,
     ProblemKind,
@@ -37,6 +38,7 @@ _RISKS = (
     ProblemKind.AT_MAX_REPLICAS,
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
+_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE)
 _MAX_TEXT = 1000
 
 
@@ -65,7 +67,7 @@ class Tracker:
         suffering = {
             name
             for problem in self.problems.values()
-            if problem.kind not in _RISKS and not problem.id.startswith(PARTLY_UPDATED)
+            if problem.kind not in _RISKS and not problem.id.startswith(_RISK_IDS)
             for name in problem.services
         }
         # Keep an alert firing while its service still has a problem, even with another cause.
@@ -73,7 +75,7 @@ class Tracker:
             cause
             for cause, alert in firing.items()
             if alert.kind not in (*_OF_HOSTS, *_RISKS)
-            and not cause.startswith(PARTLY_UPDATED)
+            and not cause.startswith(_RISK_IDS)
             and suffering.intersection(alert.services)
         }
         changed = (self.problems.keys() ^ firing.keys()) - lasting

@@ -16,6 +16,7 @@ from manager.monitoring.problems import (
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
+from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
@@ -84,6 +85,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *partial_updates(view, facts, troubled),
         *canary_problems(view, facts, troubled),
         *services_at_max(view, facts, troubled),
+        *crowded_services(view, facts, troubled),
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
         *cluster.backup_problems(view, facts),

@@ -22,6 +22,7 @@ from manager.orchestration.control_loop import (
     cleanup_rules,
     lifecycle_rules,
     network_rules,
+    rebalance_rules,
     replication_rules,
     service_rules,
     shutdown_rules,
@@ -256,8 +257,8 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "rebalance",
-        service_rules.tasks_or_any_node,
-        service_rules.all_services,
+        rebalance_rules.rebalanced,
+        rebalance_rules.services_or_records,
         rebalance.decide,
         UPDATE_MESSAGE,
     ),

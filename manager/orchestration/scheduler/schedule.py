@@ -18,6 +18,7 @@ import msgspec
 
 from manager.orchestration.scheduler.app_nodes import AppNodes, Choice
 from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
+from manager.orchestration.scheduler.move_targets import failed_targets, only_on, target_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import placement_of, written_paths
 from manager.orchestration.scheduler.pipeline import (
@@ -148,11 +149,23 @@ class SchedulingPass:
             tasks_per_node = _tasks_per_node(self._view, first)
         demand = demand_of(first.service_spec, tasks_per_node)
         filters = (*relevant_filters(demand), *self._trial)
-        if not shares_namespaces(self._view, first.service_spec):
-            yield from self._place_all(tasks, demand, filters, tasks_per_node)
-            return
+
+        def place(some: Sequence[Task], checks: Sequence[Filter]) -> Iterable[Group]:
+            if not shares_namespaces(self._view, first.service_spec):
+                yield from self._place_all(some, demand, checks, tasks_per_node) if some else ()
+                return
+            for task in some:
+                yield from self._place_with_sidecars(task, demand, checks, tasks_per_node)
+
+        others = []
         for task in tasks:
-            yield from self._place_with_sidecars(task, demand, filters, tasks_per_node)
+            target = None if self._trial else target_of(self._view, task)
+            groups = list(place([task], (*filters, only_on(target)))) if target else []
+            if any(group.reason == ASSIGNED_MESSAGE for group in groups):
+                yield from groups
+            else:
+                others.append(task)
+        yield from place(others, filters)
 
     def _place_with_sidecars(
         self,
@@ -206,7 +219,7 @@ class SchedulingPass:
 
     def _choice_of_app(self, task: Task, demand: Demand, filters: Sequence[Filter]) -> Choice:
         refused = partial(self._refused, demand, filters)
-        avoided = avoided_nodes(self._view, task, self._now)
+        avoided = self._avoided(task)
         if not has_local_data(self._view, task):
             return self._apps.choose(task, refused, None, avoided)
         required = self._volumes.required(task, spreads=_spreads(task, demand))
@@ -216,6 +229,10 @@ class SchedulingPass:
             frozenset.intersection(*required.values()) if required else None,
             avoided,
         )
+
+    def _avoided(self, task: Task) -> set[NodeID]:
+        view, now = self._view, self._now
+        return avoided_nodes(view, task, now) | failed_targets(view, task, now)
 
     def _refused(self, demand: Demand, filters: Sequence[Filter], host: NodeID) -> str:
         node = self._view.node(host)
@@ -327,7 +344,7 @@ class SchedulingPass:
             tree.count(
                 (n, self._load.tasks_of(n.id, service) - leaving.get(n.id, 0)) for n in up
             )
-        avoided = avoided_nodes(self._view, tasks[0], self._now)
+        avoided = self._avoided(tasks[0])
         preferred = (node for node in _rotated(nodes, tasks[0]) if node.id not in avoided)
         last_resort = (node for node in nodes if node.id in avoided)
         enough = len(self._nodes) if readers else ENOUGH_NODES

@@ -59,6 +59,8 @@ PARTLY_UPDATED = "partly-updated/"
 """With an app's name, the ID of the problem that its services have different releases."""
 SHUTDOWN = "shutdown/"
 """With a node's ID, the ID of the notice that it is shutting down or rebooting."""
+ON_ONE_NODE = "one-node/"
+"""With a service's name, the ID of the problem that all its replicas share a node."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
 """Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 

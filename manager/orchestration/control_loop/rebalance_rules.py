@@ -1,0 +1,39 @@
+"""Wake rules for rebalancing."""
+
+from collections.abc import Iterable
+
+from manager.orchestration.control_loop.service_rules import all_services, tasks_or_any_node
+from manager.orchestration.control_loop.wake_rules import on_change_of
+from manager.view import View
+from shoal.model.apps.placement import AppPlacement
+from shoal.model.apps.port_addresses import PortAddresses
+from shoal.model.changes import Event
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node, Service, Task
+from shoal.model.rebalancing import RebalancedServices, TaskMoves
+from shoal.model.rollouts import AppRollout
+from shoal.model.shutdowns import NodeShutdown
+from shoal.model.volumes.locations import NodeVolumeDetails
+
+_OF_APPS = (RebalancedServices, AppRollout, AppPlacement, PortAddresses)
+
+
+@on_change_of(Service, Task, Node, NodeShutdown, NodeVolumeDetails, TaskMoves, *_OF_APPS)
+def rebalanced(event: Event, view: View) -> Iterable[str]:
+    """Wake the services whose tasks the change may let move."""
+    changed, owner = event.object, event.object.id.partition("/")[2]
+    if isinstance(changed, TaskMoves):
+        return (owner,)
+    if isinstance(changed, NodeShutdown):
+        return all_services(view)
+    if isinstance(changed, NodeVolumeDetails):
+        return {t.service_id: None for t in view.tasks_of_node(NodeID(owner)) if t.service_id}
+    if isinstance(changed, _OF_APPS):
+        return [service.id for service in view.services_of_app(owner)]
+    return tasks_or_any_node(event, view)
+
+
+def services_or_records(view: View) -> Iterable[str]:
+    """Return all services, also removed ones that have left a record."""
+    recorded = (record.id.partition("/")[2] for record in view.all_keyed(TaskMoves))
+    return dict.fromkeys((*all_services(view), *recorded))

@@ -1,0 +1,95 @@
+"""Rebalancing begins with an app's next deploy, and waits for its rollouts."""
+
+import asyncio
+
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import Put
+from shoal.model.changes import Create, Delete
+from shoal.model.rebalancing import RebalancedServices
+from shoal.model.shutdowns import NodeShutdown
+from shoal.model.volumes.locations import NodeVolumeDetails, VolumeDetails
+from tests.unit.manager.apps.app_cluster import AppCluster, simulated
+from tests.unit.manager.apps.placed_apps import (
+    ALL,
+    app,
+    hosts,
+    node_named,
+    service,
+    set_availability,
+    volume,
+)
+
+PORTS = [{"published": "8080", "target": 80}]
+SHOP = app(web=service(deploy={"replicas": 3}, ports=PORTS), db=service(volume("data")))
+
+
+async def deploy(shop: AppCluster, document) -> None:
+    for node in list(shop.memory.nodes()):
+        record = NodeVolumeDetails(
+            id=NodeVolumeDetails.id_for(node.id), details=VolumeDetails()
+        )
+        put = Put(keys.volume_details_key(node.id).encode(), encode(record))
+        await shop.manager.etcd.client().txn((), (put,))
+    assert (await shop.deploy(document)).succeeded
+
+
+async def deploy_on_one_node(shop: AppCluster, document) -> None:
+    for node in ALL[1:]:
+        await set_availability(shop, node, "pause")
+    await deploy(shop, document)
+
+
+async def activate(shop: AppCluster) -> None:
+    for node in ALL[1:]:
+        await set_availability(shop, node, "active")
+    await asyncio.sleep(120)
+
+
+@simulated
+async def test_unchanged_deploy_turns_rebalancing_on_and_is_no_change(shop: AppCluster) -> None:
+    await deploy_on_one_node(shop, SHOP)
+    await shop.manager.write(*map(Delete, shop.memory.all_keyed(RebalancedServices)))
+    await activate(shop)
+    assert hosts(shop, "web") == {"m1"}
+    before = shop.service("web"), shop.versions(), shop.running("db")
+    assert not (await shop.deploy(SHOP)).changed
+    await asyncio.sleep(120)
+    assert hosts(shop, "web") == set(ALL)
+    assert (shop.service("web"), shop.versions(), shop.running("db")) == before
+
+
+@simulated
+async def test_unchanged_deploy_of_a_spread_app_restarts_nothing(shop: AppCluster) -> None:
+    await deploy(shop, SHOP)
+    await shop.manager.write(*map(Delete, shop.memory.all_keyed(RebalancedServices)))
+    before = shop.running("web")
+    await shop.deploy(SHOP)
+    await asyncio.sleep(120)
+    assert shop.running("web") == before
+
+
+@simulated
+async def test_nothing_moves_while_another_service_rolls_out(shop: AppCluster) -> None:
+    await deploy_on_one_node(shop, SHOP)
+    document = SHOP | {"services": SHOP["services"] | {"other": {"image": "hung"}}}
+    async with asyncio.TaskGroup() as group:
+        group.create_task(shop.deploy(document, timeout=600))
+        await activate(shop)
+        assert hosts(shop, "web") == {"m1"}
+    await asyncio.sleep(120)
+    assert hosts(shop, "web") == set(ALL)
+
+
+@simulated
+async def test_single_replica_with_ports_returns_after_a_shutdown(shop: AppCluster) -> None:
+    await deploy(shop, app(web=service(ports=PORTS), db=service(volume("data"))))
+    (home,) = hosts(shop, "web")
+    name = NodeShutdown.id_for(node_named(shop, home).id)
+    await shop.manager.write(Create(NodeShutdown(id=name, boot_id="first")))
+    await set_availability(shop, home, "drain")
+    assert home not in hosts(shop, "web")
+    await shop.manager.write(*map(Delete, shop.memory.all_keyed(NodeShutdown)))
+    await set_availability(shop, home, "active")
+    await asyncio.sleep(30)
+    assert hosts(shop, "web") == {home}
