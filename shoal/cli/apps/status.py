@@ -17,7 +17,7 @@ from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.node_dependencies import NodeDependency
-from shoal.model.api.problems import Problem, ProblemKind, Severity
+from shoal.model.api.problems import ON_ONE_NODE, Problem, ProblemKind, Severity
 from shoal.model.api.shoal_routes import APP_LIST, NODE_DEPENDENCIES, PROBLEMS
 from shoal.model.apps.names import service_name
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
@@ -83,9 +83,24 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
         print(
             "\nWithout a quorum the state of the apps is unknown. Running tasks keep running."
         )
-    if status.node_dependencies is not None and (status.node_dependencies or apps):
-        print("", *dependency_lines(status.node_dependencies), sep="\n")
+    if status.node_dependencies is not None:
+        print_dependencies(status.node_dependencies, problems, has_apps=bool(apps))
     return int(status.down)
+
+
+def print_dependencies(
+    dependencies: Sequence[NodeDependency], problems: Sequence[Problem], *, has_apps: bool
+) -> None:
+    """Print the dependencies, except those that a problem has named."""
+    named = {(*p.services, *p.hosts) for p in problems if p.id.startswith(ON_ONE_NODE)}
+    others = [
+        entry
+        for entry in dependencies
+        if not entry.services
+        or any((service_name(entry.app, s), entry.node) not in named for s in entry.services)
+    ]
+    if others or (has_apps and not named):
+        print("", *dependency_lines(others), sep="\n")
 
 
 async def _node_dependencies(

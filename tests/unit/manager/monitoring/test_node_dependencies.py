@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from manager.monitoring.node_dependencies import AppDependencies, cluster_dependencies
-from shoal.cli.apps.status import dependency_lines
+from shoal.cli.apps.status import dependency_lines, print_dependencies
 from shoal.model.api.node_dependencies import NodeDependency
+from shoal.model.api.problems import ON_ONE_NODE, Problem, ProblemKind, Severity
 from shoal.model.apps.project_binds import PathKind
 from shoal.model.changes import Delete, Update
 from shoal.model.objects import ManagerInfo
@@ -197,3 +198,25 @@ async def test_route_lists_the_managers_that_the_quorum_needs(tmp_path):
     async with manager_api(tmp_path) as (_, client):
         found = await client.get("/shoal/v1/node-dependencies")
         assert [(entry["Node"], entry["App"]) for entry in found] == [("m1", ""), ("m2", "")]
+
+
+def test_status_does_not_repeat_replicas_on_one_node(capsys) -> None:
+    problem = Problem(
+        id=f"{ON_ONE_NODE}shop_web",
+        kind=ProblemKind.BELOW_REPLICAS,
+        severity=Severity.WARNING,
+        title="",
+        reason="",
+        services=("shop_web",),
+        hosts=("m1",),
+    )
+    web, db = (
+        NodeDependency(node="m1", app="shop", services=(name,), effect=f"{name} stops", fix="")
+        for name in ("web", "db")
+    )
+    print_dependencies([web], [problem], has_apps=True)
+    assert not capsys.readouterr().out
+    print_dependencies([web, db], [problem], has_apps=True)
+    assert [line for line in capsys.readouterr().out.splitlines() if "stops" in line] == [
+        "  shop: db stops"
+    ]
