@@ -4,6 +4,8 @@ Served only on nodes that are in a cluster. On other hosts, the agent handles `G
 `join`, and `manager.__main__` handles `init`.
 """
 
+import zlib
+
 import msgspec
 from aiohttp import web
 
@@ -13,6 +15,7 @@ from manager.api.wire.swarm import cluster_json, info_json, swarm_json, warnings
 from manager.backup.status import overdue
 from manager.control.cluster import RotateFlags, cluster_tls
 from manager.control.networks import route_conflicts_of
+from manager.view import View, contact_address_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes, shoal_routes
@@ -25,6 +28,19 @@ ALREADY_IN_SWARM = (
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and'
     " join another one."
 )
+
+
+def _for_saved_clusters(view: View) -> dict[str, object]:
+    """Return what tells a client, without further requests, that its list of hosts is stale."""
+    nodes = sorted((node.id, node.hostname, node.spec.role) for node in view.nodes())
+    return {
+        "ManagerContacts": {
+            node.id: contact_address_of(view, node)
+            for node in view.nodes()
+            if node.manager is not None
+        },
+        "NodesDigest": f"{zlib.crc32(msgspec.json.encode(nodes)):08x}",
+    }
 
 
 class SwarmHandlers:
@@ -91,6 +107,7 @@ class SwarmHandlers:
         if (recreation := operations.memory.keyed(Recreation, RECREATED)) is not None:
             marked = {"Recreation": recreation.mark}
             swarm |= {"Cluster": cluster_json(cluster, cluster_tls(cluster)) | marked}
+        swarm |= _for_saved_clusters(operations.memory)
         if error:
             swarm |= {"Error": error}
         this_node = operations.memory.node(operations.me)

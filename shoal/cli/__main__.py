@@ -191,10 +191,10 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _split_leading(words: list[str]) -> tuple[list[str], list[str]]:
-    """Split off `-H` and `--context` before the command, where the docker CLI takes them."""
-    end = 0
-    while words[end:] and words[end].startswith(("-H", "--context")):
-        end += 2 if words[end] in ("-H", "--context") else 1
+    """Split off the connection flags before the command, where the docker CLI takes them."""
+    flags, end = ("-H", "--context", "--cluster"), 0
+    while words[end:] and words[end].startswith(flags):
+        end += 2 if words[end] in flags else 1
     return words[:end], words[end:]
 
 

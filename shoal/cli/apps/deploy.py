@@ -25,6 +25,7 @@ from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.domain_flag import parse_domain_flags, remembered_domains, with_domains
 from shoal.cli.apps.failed_deploy import connect_and_note, note_failed_deploy, noting_failure
 from shoal.cli.apps.file_rows import FileRows
+from shoal.cli.apps.last_cluster import Visit, check_cluster
 from shoal.cli.apps.listings import print_plan
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
@@ -116,8 +117,7 @@ def run(arguments: argparse.Namespace) -> int:
         if error.app and not arguments.dry_run:
             connect_and_note(arguments, error.app)
         raise
-    options = convert(arguments, DeployOptions, from_attributes=True)
-    return run_with_client(arguments, lambda client, _: _main(folder, client, options))
+    return run_with_client(arguments, partial(_main, folder))
 
 
 def _folder(arguments: argparse.Namespace) -> ProjectFolder:
@@ -136,7 +136,9 @@ def _folder(arguments: argparse.Namespace) -> ProjectFolder:
     )
 
 
-async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -> int:
+async def _main(folder: ProjectFolder, client: Client, arguments: argparse.Namespace) -> int:
+    options = convert(arguments, DeployOptions, from_attributes=True)
+    visit = await check_cluster(client, folder.directory, arguments)
     with ExitStack() as at_end:
         async with nullcontext() if options.dry_run else noting_failure(client, folder.name):
             project = await folder.load(client)
@@ -146,10 +148,10 @@ async def _main(folder: ProjectFolder, client: Client, options: DeployOptions) -
         if options.dry_run:
             return await _dry_run(client, project, options)
         if not options.watch:
-            return await _deploy(client, project, options)
+            return await _deploy(client, project, options, visit)
         async with noting_failure(client, project.name):
             rules = watch_rules(project, services_to_deploy(project, options))
-        status = await _deploy(client, project, options)
+        status = await _deploy(client, project, options, visit)
     return status or await _watch(client, project, options, rules)
 
 
@@ -180,7 +182,9 @@ def _release_feature(project: Project, options: DeployOptions) -> str:
     return next((key for key in used if key in ("x-shoal-release", "x-shoal-scale")), "")
 
 
-async def _deploy(client: Client, project: Project, options: DeployOptions) -> int:
+async def _deploy(
+    client: Client, project: Project, options: DeployOptions, visit: Visit | None = None
+) -> int:
     rollout = RolloutClient(client, project.name, yes=options.yes)
     try:
         status = await report(rollout, _build_and_apply(rollout, project, options))
@@ -188,6 +192,9 @@ async def _deploy(client: Client, project: Project, options: DeployOptions) -> i
         if not rollout.is_stored:  # a stored rollout goes on, and may succeed
             await note_failed_deploy(client, project.name)
         raise
+    finally:
+        if visit and rollout.has_begun:
+            visit.remember()
     if status:
         await note_failed_deploy(client, project.name)
     if options.domain and not rollout.has_begun:

@@ -44,6 +44,7 @@ class ProjectFolder:
                 message, name_despite_errors(options, self._files)
             ) from error
         self.name = self._found.name
+        self.directory = self._found.directory
 
     async def load(self, client: Client) -> Project:
         settings = await stored_settings(client, SETTINGS_REVEAL, self._found.name)

@@ -8,6 +8,7 @@ import zlib
 import msgspec
 
 from shoal.cli.backup import files, places
+from shoal.cli.backup.after_restore import conclude_restore
 from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
@@ -93,6 +94,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     print(f"  running tasks adopted: {report.kept_tasks}")
     for note in report.notes:
         print(f"  {printable(note)}")
+    await conclude_restore(client)
     return 0
 
 

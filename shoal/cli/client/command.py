@@ -8,7 +8,6 @@ import signal
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Container, Iterator
 from contextlib import (
-    AbstractAsyncContextManager,
     AsyncExitStack,
     aclosing,
     asynccontextmanager,
@@ -24,13 +23,12 @@ from shoal.cli.client.endpoint import (
     SshEndpoint,
     TokenEndpoint,
     UnixEndpoint,
-    find_default_cluster,
-    find_endpoint,
-    find_token,
 )
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.relay import relay
 from shoal.cli.client.revocation import check_not_revoked
+from shoal.cli.client.saved_clusters import SavedCluster
+from shoal.cli.client.selection import name_cluster, select
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
 from shoal.model.errors import FailedPrecondition, Unavailable, first_of
@@ -39,15 +37,24 @@ _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 t
 
 
 def add_connection_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add `-H` and `--context`. Commands may also add them to subcommands."""
+    """Add `--cluster`, `-H` and `--context`. Commands may also add them to subcommands."""
+    parser.set_defaults(command_word=parser.prog.rpartition(" ")[2])
     group = parser.add_mutually_exclusive_group()
+    group.add_argument(
+        "--cluster",
+        dest="cluster_flag",
+        metavar="NAME",
+        default=argparse.SUPPRESS,
+        help="a saved cluster, as in `shoal cluster ls`",
+    )
     group.add_argument(
         "-H",
         dest="docker_host",
         metavar="ADDRESS",
         default=argparse.SUPPRESS,
-        help="a manager: ssh://USER@HOST, tcp://HOST or unix:///PATH (default: SHOAL_TOKEN,"
-        " DOCKER_HOST, the default cluster, the current docker context, this host)",
+        help="a manager: ssh://USER@HOST, tcp://HOST or unix:///PATH (default: SHOAL_CLUSTER"
+        " or SHOAL_TOKEN, DOCKER_HOST, the default cluster, the current docker context, this"
+        " host)",
     )
     group.add_argument(
         "--context",
@@ -95,20 +102,22 @@ def run_command(command: Callable[[], Awaitable[int]]) -> int:
         return 128 + signal.SIGTERM
 
 
-def connect_as_asked(
+@asynccontextmanager
+async def connect_as_asked(
     arguments: argparse.Namespace, *, uses_default: bool = True, avoid: Container[str] = ()
-) -> AbstractAsyncContextManager[Client]:
-    """Connect to the host that flags or variables name, or else to the default cluster.
+) -> AsyncIterator[Client]:
+    """Connect to what flags or variables name, or else to the default cluster, and name it.
 
-    Of that cluster's managers, those whose node IDs are in `avoid` are not used.
+    Of a saved cluster's managers, those whose node IDs are in `avoid` are not used.
     """
-    flags = vars(arguments)
-    named = flags.get("docker_host", ""), flags.get("docker_context", ""), os.environ
-    if uses_default and (token := find_token(*named)):
-        return connect(token)
-    if uses_default and (cluster := find_default_cluster(*named)):
-        return connect_to_manager(cluster, connect, avoid)
-    return connect(find_endpoint(*named))
+    target = select(arguments, uses_default=uses_default)
+    if isinstance(target, SavedCluster):
+        cluster, connection = target, connect_to_manager(target, connect, avoid)
+    else:
+        cluster, connection = None, connect(target)
+    async with connection as client:
+        await name_cluster(client, arguments, cluster)
+        yield client
 
 
 @asynccontextmanager

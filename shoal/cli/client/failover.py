@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client
 from shoal.cli.client.endpoint import Endpoint, ssh_endpoint
 from shoal.cli.client.host_info import SwarmState, swarm_state
+from shoal.cli.client.learning import learn_nodes
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
 from shoal.common.error_text import printable
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
@@ -30,12 +31,12 @@ async def connect_to_manager(
 ) -> AsyncIterator[Client]:
     """Yield a client of a manager, if possible of one that has a quorum.
 
-    Workers are tried last, because `docker node promote` does not update the saved roles.
+    A learned manager gets the same ssh options as any other, so the user's rules for host keys
+    apply to it.
     """
-    nodes = [node for node in cluster.nodes if node.node_id not in avoid]
-    nodes.sort(key=lambda node: not node.is_manager)
+    nodes = [node for node in cluster.candidates if node.node_id not in avoid]
     failures: list[str] = []
-    chosen: tuple[SavedNode, Client] | None = None
+    chosen: tuple[SavedNode, Client, SwarmState] | None = None
     async with AsyncExitStack() as stack:
         for index, node in enumerate(nodes):
             if chosen and not node.is_manager:
@@ -43,24 +44,32 @@ async def connect_to_manager(
             endpoint = ssh_endpoint(node.url)
             if any(later.is_manager for later in nodes[index + 1 :]):
                 endpoint = replace(endpoint, connect_seconds=_CONNECT_SECONDS)
+            who = _introduce(node) if node in cluster.learned else ""
             try:
                 client = await stack.enter_async_context(connect(endpoint))
                 state = await swarm_state(client)
                 _check_manager(cluster, node, state)
             except ClusterError as error:
-                failures.append(printable(str(error)))
+                failures.append(printable(f"{who}{error}"))
                 continue
             if state.cluster.id or chosen is None:
-                chosen = node, client
+                chosen = node, client, state
             if state.cluster.id:
                 break
         if chosen is None:
             raise _no_manager(cluster, failures)
-        if chosen[0] is not nodes[0]:
+        if chosen[0] is not nodes[0] or chosen[0] in cluster.learned:
             for failure in failures:
                 print(f"warning: {failure}; using {printable(chosen[0].url)}", file=sys.stderr)
             _prefer(cluster, chosen[0])
+        await learn_nodes(chosen[1], cluster, chosen[2])
         yield chosen[1]
+
+
+def _introduce(learned: SavedNode) -> str:
+    """Announce a host that ssh may ask about, and return a prefix for its errors."""
+    print(printable(f"Trying the manager {learned.name} at {learned.url}"), file=sys.stderr)
+    return f"{learned.name}: "
 
 
 def _check_manager(cluster: SavedCluster, node: SavedNode, state: SwarmState) -> None:
@@ -73,6 +82,8 @@ def _check_manager(cluster: SavedCluster, node: SavedNode, state: SwarmState) ->
 
 def _prefer(cluster: SavedCluster, manager: SavedNode) -> None:
     def move_first(saved: SavedCluster) -> None:
+        if manager in saved.learned:
+            saved.put(manager)
         if node := saved.node(manager.node_id):
             node.is_manager = True
             saved.nodes.sort(key=lambda other: other is not node)

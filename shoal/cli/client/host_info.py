@@ -1,8 +1,10 @@
 """What a host says about itself and its cluster in `docker info`."""
 
 import asyncio
+from collections.abc import Mapping
 from datetime import datetime
 
+from msgspec import field
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
@@ -15,6 +17,10 @@ from shoal.model.spec.cluster import RemoteManager
 _ANSWER_SECONDS = 60
 
 
+class _Spec(SwarmJSON, frozen=True, kw_only=True):
+    labels: dict[str, str] | None = None
+
+
 class ClusterIdentity(SwarmJSON, frozen=True, kw_only=True):
     """`id` is empty on a worker, and on a manager that has no quorum.
 
@@ -24,6 +30,7 @@ class ClusterIdentity(SwarmJSON, frozen=True, kw_only=True):
 
     id: str = ""
     recreation: str = ""
+    spec: _Spec = _Spec()
 
     @property
     def key(self) -> str:
@@ -32,7 +39,12 @@ class ClusterIdentity(SwarmJSON, frozen=True, kw_only=True):
 
 
 class SwarmState(SwarmJSON, frozen=True, kw_only=True):
-    """The host's membership. `node_id` is empty outside a cluster."""
+    """The host's membership. `node_id` is empty outside a cluster.
+
+    Attributes:
+        manager_contacts: where admins reach each manager, by node ID; since 0.4.
+        nodes_digest: changes with the nodes' IDs, names and roles; since 0.4.
+    """
 
     node_id: str = ""
     node_addr: str = ""
@@ -41,6 +53,9 @@ class SwarmState(SwarmJSON, frozen=True, kw_only=True):
     error: str = ""
     cluster: ClusterIdentity = ClusterIdentity()
     remote_managers: tuple[RemoteManager, ...] | None = None
+    nodes: int = 0
+    manager_contacts: Mapping[str, str] = field(default_factory=dict)
+    nodes_digest: str = ""
 
 
 class HostInfo(SwarmJSON, frozen=True, kw_only=True):

@@ -34,6 +34,8 @@ class SavedCluster(Struct, kw_only=True):
         id: the `key` of its `ClusterIdentity`; empty until it has been created.
         first_key: while `cluster create` is unfinished, the first host's public WireGuard key.
         removed: the IDs of nodes that `node rm` removed; their hosts may join again.
+        learned: the managers that are not in `nodes`, at the addresses that the cluster gave.
+        stamp: what the cluster said about its nodes when `learned` was last brought up to date.
     """
 
     name: str
@@ -41,6 +43,18 @@ class SavedCluster(Struct, kw_only=True):
     nodes: list[SavedNode] = []
     first_key: str = ""
     removed: list[str] = []
+    learned: list[SavedNode] = []
+    stamp: str = ""
+
+    @property
+    def candidates(self) -> list[SavedNode]:
+        """The hosts to try: saved managers, learned ones, then the workers."""
+        learned = [node for node in self.learned if node.node_id not in self.removed]
+        return sorted([*self.nodes, *learned], key=lambda node: not node.is_manager)
+
+    @property
+    def manager_urls(self) -> list[str]:
+        return [node.url for node in self.candidates if node.is_manager]
 
     def node(self, node_id: str) -> SavedNode | None:
         return next((node for node in self.nodes if node.node_id == node_id), None)
@@ -49,6 +63,7 @@ class SavedCluster(Struct, kw_only=True):
         """Add a node, or replace the entry that has its ID or URL."""
         self.nodes = [n for n in self.nodes if n.node_id != node.node_id and n.url != node.url]
         self.nodes.append(node)
+        self.learned = [other for other in self.learned if other.node_id != node.node_id]
 
 
 class SavedClusters(Struct, kw_only=True):
@@ -105,16 +120,20 @@ def clusters_file(environment: Mapping[str, str]) -> Path:
 @contextmanager
 def edit_clusters(environment: Mapping[str, str] = os.environ) -> Iterator[SavedClusters]:
     """Yield the saved clusters, and write the changes. Other commands wait meanwhile."""
-    path = clusters_file(environment)
+    with locked(path := clusters_file(environment)):
+        saved = SavedClusters.load(environment)
+        yield saved
+        replace_file(path.resolve(), msgspec.json.format(msgspec.json.encode(saved)) + b"\n")
+
+
+@contextmanager
+def locked(path: Path) -> Iterator[None]:
+    """Hold the lock of a file in the user's configuration, to change it."""
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.with_suffix(".lock").open("w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            saved = SavedClusters.load(environment)
-            yield saved
-            replace_file(
-                path.resolve(), msgspec.json.format(msgspec.json.encode(saved)) + b"\n"
-            )
+            yield
     except OSError as error:
         raise FailedPrecondition(
             f"cannot write {path}: {error.strerror}. Set XDG_CONFIG_HOME to a directory that"

@@ -3,6 +3,7 @@
 import argparse
 
 from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.client.selection import has_connection_flag
 from shoal.cli.cluster import create, join_port, log_driver, saved, status, take_over, upgrade
 from shoal.cli.subcommands import add_subcommands
 from shoal.model.errors import InvalidArgument
@@ -21,11 +22,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    flags = vars(arguments)
-    if not flags.get("takes_connection", True) and flags.keys() & {
-        "docker_host",
-        "docker_context",
-    }:
-        raise InvalidArgument("this command takes neither -H nor --context")
+    if not vars(arguments).get("takes_connection", True) and has_connection_flag(arguments):
+        raise InvalidArgument("this command takes no -H, --context or --cluster")
     code: int = arguments.action(arguments)
     return code

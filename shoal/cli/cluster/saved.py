@@ -5,19 +5,23 @@ import os
 import re
 import shlex
 import sys
+from contextlib import AsyncExitStack
 from functools import partial
 
 import msgspec
 
 from shoal.cli.client.command import connect, run_command
 from shoal.cli.client.endpoint import ssh_endpoint
-from shoal.cli.client.host_info import host_info
+from shoal.cli.client.host_info import HostInfo, host_info
+from shoal.cli.client.learning import learn_nodes
 from shoal.cli.client.saved_clusters import (
     SavedCluster,
     SavedClusters,
     SavedNode,
     edit_clusters,
 )
+from shoal.cli.client.selection import CLUSTER_VARIABLE
+from shoal.cli.cluster.own_name import NAME_LABEL, store_name
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
@@ -42,7 +46,7 @@ def add_commands(commands: Subcommands) -> None:
         metavar="MANAGER",
         help="[USER@]HOST[:PORT]; root, or a user in the group shoal",
     )
-    add_name_argument(parser)
+    add_name_argument(parser, "its name on this machine (default: the cluster's own)")
     parser.set_defaults(action=lambda arguments: run_command(partial(_connect, arguments)))
     forget = commands.add_parser("forget", help="delete a saved cluster; no host is changed")
     forget.add_argument("name", metavar="NAME", help="a saved cluster")
@@ -51,12 +55,11 @@ def add_commands(commands: Subcommands) -> None:
         command.set_defaults(takes_connection=False)
 
 
-def add_name_argument(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--name",
-        type=_cluster_name,
-        help="the cluster's name on this machine (default: the first host's hostname)",
-    )
+def add_name_argument(
+    parser: argparse.ArgumentParser,
+    text: str = "the cluster's name (default: the first host's hostname)",
+) -> None:
+    parser.add_argument("--name", type=_cluster_name, help=text)
 
 
 def name_for(saved: SavedClusters, wanted: str | None, hostname: str) -> str:
@@ -86,7 +89,7 @@ def announce_default(cluster: SavedCluster) -> None:
 
 
 def _warn_of_variables() -> None:
-    for name in ("DOCKER_HOST", "DOCKER_CONTEXT"):
+    for name in (CLUSTER_VARIABLE, "DOCKER_HOST", "DOCKER_CONTEXT"):
         if os.environ.get(name):
             print(
                 f"warning: {name} overrides the default cluster: run `unset {name}`",
@@ -107,7 +110,7 @@ def _list(arguments: argparse.Namespace) -> int:
             {
                 "Name": cluster.name,
                 "Default": cluster is saved.default_cluster,
-                "Managers": [node.url for node in cluster.nodes if node.is_manager],
+                "Managers": cluster.manager_urls,
             }
             for cluster in saved.clusters
         ]
@@ -117,7 +120,7 @@ def _list(arguments: argparse.Namespace) -> int:
         (
             cluster.name,
             "*" if cluster is saved.default_cluster else "",
-            ", ".join(node.url for node in cluster.nodes if node.is_manager),
+            ", ".join(cluster.manager_urls),
         )
         for cluster in saved.clusters
     )
@@ -150,33 +153,47 @@ def _forget(arguments: argparse.Namespace) -> int:
 
 async def _connect(arguments: argparse.Namespace) -> int:
     managers: dict[str, list[SavedNode]] = {}
-    for endpoint in [ssh_endpoint(host) for host in arguments.hosts]:
-        async with connect(endpoint) as client:
+    async with AsyncExitStack() as stack:
+        for endpoint in [ssh_endpoint(host) for host in arguments.hosts]:
+            client = await stack.enter_async_context(connect(endpoint))
             info = await host_info(client)
-        state = info.swarm
-        if not state.cluster.id:
-            reason = state.error or f"it is {'a worker' if state.node_id else 'in no cluster'}"
-            raise FailedPrecondition(
-                f"{endpoint.url} is not a working manager: {printable(reason)}"
-            )
-        node = SavedNode(
-            node_id=state.node_id, name=info.name, url=endpoint.url, is_manager=True
-        )
-        managers.setdefault(state.cluster.key, []).append(node)
-    if len(managers) > 1:
-        one, other, *_ = (nodes[0].url for nodes in managers.values())
-        raise InvalidArgument(f"{one} and {other} are in different clusters")
-    ((cluster_id, nodes),) = managers.items()
+            node = _working_manager(endpoint.url, info)
+            managers.setdefault(info.swarm.cluster.key, []).append(node)
+        if len(managers) > 1:
+            one, other, *_ = (nodes[0].url for nodes in managers.values())
+            raise InvalidArgument(f"{one} and {other} are in different clusters")
+        ((cluster_id, nodes),) = managers.items()
+        own_name = (info.swarm.cluster.spec.labels or {}).get(NAME_LABEL, "")
+        usual = own_name if _NAME.fullmatch(own_name) else nodes[0].name
+        cluster = _save_as_default(cluster_id, nodes, arguments.name, usual)
+        await learn_nodes(client, cluster, info.swarm)
+        if arguments.name and not own_name:
+            await store_name(client, arguments.name)
+    announce_default(cluster)
+    return 0
+
+
+def _working_manager(url: str, info: HostInfo) -> SavedNode:
+    state = info.swarm
+    if not state.cluster.id:
+        reason = state.error or f"it is {'a worker' if state.node_id else 'in no cluster'}"
+        raise FailedPrecondition(f"{url} is not a working manager: {printable(reason)}")
+    return SavedNode(node_id=state.node_id, name=info.name, url=url, is_manager=True)
+
+
+def _save_as_default(
+    cluster_id: str, nodes: list[SavedNode], wanted: str | None, usual: str
+) -> SavedCluster:
     with edit_clusters() as saved:
         cluster = saved.of_cluster_id(cluster_id) or SavedCluster(name="", id=cluster_id)
         saved.clusters = [other for other in saved.clusters if other is not cluster]
-        if arguments.name or not cluster.name:
-            cluster.name = name_for(saved, arguments.name, nodes[0].name)
+        if wanted or not cluster.name:
+            cluster.name = name_for(saved, wanted, usual)
         saved.clusters = [c for c in saved.clusters if c is not saved.find(cluster.name)]
         saved.clusters.append(cluster)
         for node in nodes:
             cluster.put(node)
         cluster.nodes.sort(key=lambda node: node not in nodes)
+        cluster.stamp = ""
         saved.default = cluster.name
-    announce_default(cluster)
-    return 0
+    return cluster

@@ -80,6 +80,8 @@ class Parser(argparse.ArgumentParser):
     @override
     def _get_option_tuples(self, option_string: str) -> list[Any]:
         matches = super()._get_option_tuples(option_string)
+        # Most commands got `--cluster` after their other options.
+        matches = [match for match in matches if match[1] != "--cluster"] or matches
         released = _RELEASED_FIRST.get(self.prog, set())
         return [match for match in matches if match[1] in released] or matches
 

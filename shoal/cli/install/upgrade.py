@@ -10,6 +10,7 @@ import msgspec
 from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.selection import has_connection_flag
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.tables import print_table
 from shoal.common.host.config import HostConfig, check_keys_known_to
@@ -102,7 +103,7 @@ async def _peer_versions(config: HostConfig) -> dict[str, str]:
 
 
 def _check(arguments: argparse.Namespace) -> int:
-    if {"docker_host", "docker_context"} & vars(arguments).keys():
+    if has_connection_flag(arguments):
         raise FailedPrecondition("`shoal upgrade check` reads a host's files: run it there")
     require_root()
     is_own = releases.series(arguments.version) == releases.series(__version__)

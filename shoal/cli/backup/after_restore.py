@@ -1,0 +1,80 @@
+"""What still points to the old hosts after a restore: this machine, tokens and DNS records."""
+
+from functools import partial
+
+from shoal.cli.backup.volume_status import patiently
+from shoal.cli.client.api import Client
+from shoal.cli.client.host_info import HostInfo, host_info
+from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
+from shoal.cli.client.selection import readable_clusters
+from shoal.common.error_text import printable
+from shoal.model.api.shoal_routes import INGRESS_STATUS, TOKEN_LIST
+from shoal.model.api.tokens import TokenStatus
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.formats.wording import first_names
+from shoal.model.ingress.api import IngressStatus
+
+_NAMED = 20
+
+
+async def conclude_restore(client: Client) -> None:
+    """Save the restored host, and print what is left to do. The restore has succeeded."""
+    steps = {
+        "Run `shoal cluster connect USER@HOST` for this host": _save_host,
+        "Check `shoal token ls` for tokens of the old managers": about_tokens,
+        "Check the DNS records against `shoal ingress status`": _about_dns,
+    }
+    lines = []
+    for fallback, step in steps.items():
+        try:
+            lines += await patiently(partial(step, client))
+        except ClusterError as error:
+            lines.append(f"{fallback} ({error}).")
+    if lines:
+        print("\nLeft to do:", *(f"- {printable(line)}" for line in lines), sep="\n")
+
+
+async def about_tokens(client: Client) -> list[str]:
+    """Name the tokens, which contain the addresses that the managers had at their creation."""
+    if not (tokens := await client.get(TOKEN_LIST.path(), list[TokenStatus])):
+        return []
+    advice = (
+        "Tokens contain the old managers' addresses. Unless one of those leads to a manager"
+        f" again, replace {first_names([token.name for token in tokens], _NAMED)} with `shoal"
+        " token rm` and `shoal token create`, and update SHOAL_TOKEN in CI."
+    )
+    return [advice]
+
+
+async def _save_host(client: Client) -> list[str]:
+    info = await host_info(client)
+    if not info.swarm.cluster.id:
+        raise Unavailable(f"its manager does not respond: {info.swarm.error}")
+    cluster = readable_clusters().of_cluster_id(info.swarm.cluster.key)
+    connect = "run `shoal cluster connect USER@HOST` for this host"
+    if cluster is None or not client.url.lower().startswith("ssh://"):
+        return [f"On each machine that has saved this cluster, {connect}."]
+    update_cluster(cluster.id, partial(_put_first, info, client.url))
+    print(printable(f"The saved cluster {cluster.name} now uses {client.url}."))
+    return [f"On other machines that have saved this cluster, {connect}."]
+
+
+def _put_first(info: HostInfo, url: str, cluster: SavedCluster) -> None:
+    """Keep the other hosts as workers: they may return, and the next command drops the rest."""
+    node = SavedNode(node_id=info.swarm.node_id, name=info.name, url=url, is_manager=True)
+    cluster.put(node)
+    for other in cluster.nodes:
+        other.is_manager = other is node
+    cluster.nodes.sort(key=lambda other: other is not node)
+    cluster.learned, cluster.stamp = [], ""
+
+
+async def _about_dns(client: Client) -> list[str]:
+    ingress = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    urls = (route.url.partition("://")[2] for route in ingress.routes)
+    if not (domains := sorted({url.partition("/")[0] for url in urls} - {""})):
+        return []
+    hosts = [host for host in ingress.hosts if host.state != "down"]
+    live = ", ".join(address for host in hosts for address in host.public_addresses)
+    target = live or "the addresses that `shoal ingress status` shows"
+    return [f"Point the DNS records of {first_names(domains, _NAMED)} to {target}."]

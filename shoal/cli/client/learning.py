@@ -1,0 +1,109 @@
+"""Keeps a saved cluster up to date: its other managers, and which of its nodes still exist.
+
+`GET /info`, which each connection needs anyway, shows whether anything has changed.
+"""
+
+import asyncio
+import hashlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_address
+from urllib.parse import quote
+
+from shoal.cli.client.api import Client
+from shoal.cli.client.endpoint import ssh_endpoint
+from shoal.cli.client.host_info import SwarmState
+from shoal.cli.client.newer_routes import get_if_served
+from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
+from shoal.model.api.docker_routes import NODE_LIST
+from shoal.model.api.shoal_routes import MESH_TOPOLOGY
+from shoal.model.errors import ClusterError
+from shoal.model.formats.addresses import is_ip_address
+from shoal.model.formats.json_names import SwarmJSON
+
+_ANSWER_SECONDS = 3
+_DNS_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9.-]{0,252}")
+
+
+class _Part(SwarmJSON, frozen=True, kw_only=True):
+    role: str = ""
+    hostname: str = ""
+    addr: str = ""
+
+
+class _Node(SwarmJSON, frozen=True, kw_only=True):
+    """The needed fields of a node, of which each of its parts has one."""
+
+    id: str
+    spec: _Part = _Part()
+    description: _Part = _Part()
+    status: _Part = _Part()
+
+    @property
+    def is_manager(self) -> bool:
+        return self.spec.role == "manager"
+
+
+async def learn_nodes(client: Client, cluster: SavedCluster, state: SwarmState) -> None:
+    """Update the saved cluster from a manager with a quorum.
+
+    A failure must not fail the user's command. The next one tries again.
+    """
+    if not state.cluster.id or state.error or (stamp := _stamp(state)) == cluster.stamp:
+        return
+    with suppress(ClusterError, TimeoutError):
+        async with asyncio.timeout(_ANSWER_SECONDS):
+            nodes = await client.get(NODE_LIST.path(), list[_Node])
+            addresses = state.manager_contacts or await _addresses(client, nodes)
+        roles = {node.id: node.is_manager for node in nodes}
+        # Another command may have saved a new node since the list was read.
+        gone = {node.node_id for node in cluster.nodes} - roles.keys()
+
+        def update(saved: SavedCluster) -> None:
+            saved.nodes = [node for node in saved.nodes if node.node_id not in gone]
+            for node in saved.nodes:
+                node.is_manager = roles.get(node.node_id, node.is_manager)
+            managers = _managers(nodes, addresses, client.url)
+            saved.learned = [node for node in managers if not saved.node(node.node_id)]
+            saved.stamp = stamp
+
+        update_cluster(cluster.id, update)
+
+
+def _stamp(state: SwarmState) -> str:
+    managers = sorted((peer.node_id, peer.addr) for peer in state.remote_managers or ())
+    seen = managers, sorted(state.manager_contacts.items()), state.nodes, state.nodes_digest
+    return hashlib.sha256(ascii(seen).encode()).hexdigest()[:16]
+
+
+async def _addresses(client: Client, nodes: Sequence[_Node]) -> dict[str, str]:
+    """Work out the nodes' addresses, which a manager before 0.4 does not tell."""
+    from shoal.model.mesh import MeshTopology
+    from shoal.model.public_addresses import contact_address, public_addresses
+
+    if (mesh := await get_if_served(client, MESH_TOPOLOGY.path(), MeshTopology)) is None:
+        return {node.id: node.status.addr for node in nodes}
+    public = public_addresses(mesh.peers)
+    return {peer.node_id: contact_address(peer, public[peer.address]) for peer in mesh.peers}
+
+
+def _managers(
+    nodes: Sequence[_Node], addresses: Mapping[str, str], known_url: str
+) -> Iterator[SavedNode]:
+    """Yield the managers, with the user, port and socket of the login that has worked."""
+    known = ssh_endpoint(known_url)
+    user = f"{quote(known.user, safe='')}@" if known.user else ""
+    rest = (f":{known.port}" if known.port else "") + quote(known.path)
+    for node in nodes:
+        if node.is_manager and _is_usable(host := addresses.get(node.id, "")):
+            url = f"ssh://{user}{f'[{host}]' if ':' in host else host}{rest}"
+            name = node.description.hostname or node.id
+            yield SavedNode(node_id=node.id, name=name, url=url, is_manager=True)
+
+
+def _is_usable(host: str) -> bool:
+    if is_ip_address(host):
+        address = ip_address(host)
+        return not (address.is_loopback or address.is_unspecified or "%" in host)
+    return bool(_DNS_NAME.fullmatch(host))

@@ -1,0 +1,3 @@
+from tests.integration.client.fake_managers import hosts
+
+__all__ = ["hosts"]
