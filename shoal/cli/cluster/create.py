@@ -21,6 +21,7 @@ from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.from_backup import Backup
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
 from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.recovery import Recovery
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
@@ -171,6 +172,7 @@ class _Creation:
             if not leading:
                 await self._found(first)
             cluster_id = await self._save_as_default(first)
+            await store_name(first.client, self._name, replaces=not leading)
 
         async def join(recruit: Recruit) -> None:
             role = "manager" if recruit.name in managers else "worker"

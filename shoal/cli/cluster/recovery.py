@@ -9,6 +9,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from shoal.cli.apps.display import Display
+from shoal.cli.backup.after_restore import about_tokens
 from shoal.cli.backup.replicated_volumes import carry_out
 from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client
@@ -182,6 +183,7 @@ class Recovery:
         remarks = [
             *await self._about_later_apps(),
             *_about_dns(await self._ingress()),
+            *await patiently(lambda: about_tokens(self._client)),
             *self._remarks,
             *status.remarks,
         ]

@@ -22,11 +22,13 @@ from shoal.cli.client.saved_clusters import (
     SavedNode,
     update_cluster,
 )
+from shoal.cli.client.selection import has_connection_flag, name_cluster
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.cluster.checks import system_objections
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import Installer, Target, add_package_arguments
 from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.cluster.upgrade_plan import (
@@ -75,7 +77,7 @@ async def _upgrade(arguments: argparse.Namespace) -> int:
     source = await choose_source(arguments.packages, None)
     async with AsyncExitStack() as stack:
         manager = None
-        if not arguments.hosts or {"docker_host", "docker_context"} & vars(arguments).keys():
+        if not arguments.hosts or has_connection_flag(arguments):
             manager = await stack.enter_async_context(connect_as_asked(arguments))
         destinations = arguments.hosts
         if manager and not destinations:
@@ -94,6 +96,8 @@ async def _upgrade(arguments: argparse.Namespace) -> int:
             if not (manager := manager or upgrade.own_manager()):
                 with progress.display.paused():
                     manager = await stack.enter_async_context(connect_as_asked(arguments))
+            with progress.display.paused():
+                await name_cluster(manager, arguments)
             await upgrade.run(manager)
         return await _conclude(manager, source.version, upgrade.node_ids, arguments)
 
@@ -299,6 +303,8 @@ async def _save_destinations(
     """Add the destinations that a saved cluster lacks, for the next upgrade."""
     cluster_id = (await swarm_state(manager)).cluster.key
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
+    if saved:  # a cluster of 0.3 does not know its name
+        await store_name(manager, saved.name)
     for node in nodes:
         if saved and not saved.node(node.id):
             url = targets[node.id].host.endpoint.url

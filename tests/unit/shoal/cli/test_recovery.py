@@ -38,7 +38,9 @@ class Manager:
     async def call(self, *_, body):
         return LostDataRestore(restore=await self.get(body.app, RestoreStatus))
 
-    async def get(self, _path, kind):
+    async def get(self, path, kind):
+        if path == shoal_routes.TOKEN_LIST.path():
+            return []
         if kind is RestoreStatus:
             state = RestoreState.DONE if self.is_started else RestoreState.RUNNING
             return RestoreStatus(
