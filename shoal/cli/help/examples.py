@@ -66,6 +66,8 @@ shoal cluster upgrade
 shoal cluster take-over
 shoal cluster log-driver journald
 shoal node add root@d
+shoal node add --replace root@d
+shoal node label d disk=ssd
 shoal node ls
 shoal node drain d
 shoal node rm d

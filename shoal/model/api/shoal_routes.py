@@ -160,6 +160,9 @@ NODE_FORECAST = Route(
 NODE_SET_AVAILABILITY = Route(
     "POST", "/shoal/v1/nodes/{id}/availability", ADMIN, feature="hosts"
 )
+NODE_LABEL_FORECAST = Route(
+    "POST", "/shoal/v1/nodes/{id}/labels/forecast", ADMIN, stream=True, feature="hosts"
+)
 NODE_PRUNE = Route("POST", "/shoal/v1/nodes/{id}/prune", ADMIN, feature="hosts")
 NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN, feature="hosts")
 NODE_REMOVE_ITEM = Route(
