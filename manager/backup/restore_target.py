@@ -1,10 +1,12 @@
 """Chooses the node on which to restore a volume whose own node is down or removed. Pure."""
 
+from shlex import quote
+
 from manager.backup.replicated_targets import why_not_restored
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
-from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
+from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, primary_of
 from shoal.model.api.volume_transfer import RestoreTarget
 from shoal.model.errors import FailedPrecondition
@@ -29,11 +31,7 @@ def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
     with_others = {c.node_id for name in names for c in view.all_keyed(VolumeClaim, name)}
 
     def excluded_by(node: Node) -> list[str]:
-        return [
-            service.spec.name
-            for service in services
-            if not meets_constraints(service.spec, node)
-        ]
+        return [why for service in services if (why := why_ruled_out(service.spec, node))]
 
     def rank(node: Node) -> tuple[int | bool, ...]:
         return (
@@ -54,7 +52,9 @@ def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
         raise FailedPrecondition(f"no node is up on which volume {volume} could be restored")
     obstacle = ""
     if excluded := excluded_by(node):
-        obstacle = f"the constraints of service {excluded[0]} rule out that node: change them"
+        obstacle = excluded[0]
     elif services and not accepts_new_tasks(node):
-        obstacle = "that node accepts no tasks: set its availability to active"
+        obstacle = (
+            f"that node accepts no tasks: run `shoal node activate {quote(name_of(node))}`"
+        )
     return RestoreTarget(node_id=node.id, hostname=name_of(node), obstacle=obstacle)

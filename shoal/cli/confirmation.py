@@ -25,6 +25,18 @@ async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
         raise FailedPrecondition("cancelled")
 
 
+async def confirm_warnings(warnings: Sequence[str], action: str, *, is_confirmed: bool) -> None:
+    """Show the warnings, if any, and ask. Without a terminal, raise unless `is_confirmed`."""
+    lines = [f"warning: {text}" for text in warnings]
+    if lines and has_terminal() and not is_confirmed:
+        await confirm(lines, f"{action.capitalize()} anyway?")
+        return
+    for line in lines:
+        print(printable(line), file=sys.stderr)
+    if lines and not is_confirmed:
+        raise FailedPrecondition(f"nothing was changed: add --yes to {action} anyway")
+
+
 async def ask(lines: Sequence[str], prompt: str) -> str:
     """Show the lines and prompt on the terminal; return the answer."""
     text = "".join(f"{printable(line)}\n" for line in lines) + prompt

@@ -82,6 +82,16 @@ def matches(constraint: Constraint, node: Node) -> bool:
     return (found.lower() == constraint.value.lower()) is constraint.equal
 
 
+def label_of(constraint: Constraint) -> str:
+    """Return the name of the node label that a constraint is about, or "".
+
+    >>> label_of(parse("node.labels.Disk==ssd")), label_of(parse("node.role==worker"))
+    ('Disk', '')
+    """
+    is_label = constraint.key.lower().startswith(_NODE_LABEL)
+    return constraint.key[len(_NODE_LABEL) :] if is_label else ""
+
+
 def first_unmet(constraints: Iterable[Constraint], node: Node) -> Constraint | None:
     """Return the first constraint that a node does not satisfy."""
     for constraint in constraints:

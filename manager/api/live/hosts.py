@@ -1,6 +1,7 @@
 """`/shoal/v1/nodes` and `/shoal/v1/inventory`; `shoal.model.api.hosts` lists the routes."""
 
 import asyncio
+from shlex import quote
 
 import msgspec
 from aiohttp import web
@@ -10,6 +11,7 @@ from manager.access.app_views import visible_inventory
 from manager.api.backend import Backend
 from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
+from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, ask_node, read_containers, read_inventory
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.slots import name_of
@@ -19,7 +21,13 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.hosts import AvailabilityChange, Inventory, Pruned
+from shoal.model.api.hosts import (
+    AvailabilityChange,
+    Inventory,
+    LabelForecast,
+    NodeLabels,
+    Pruned,
+)
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole
@@ -53,6 +61,12 @@ class HostHandlers:
         now, ids = self._backend.clock.now(), self._backend.operations.ids
         return call.json(await asyncio.to_thread(forecast, today, node, now, ids))
 
+    @handles(shoal_routes.NODE_LABEL_FORECAST)
+    async def label_forecast(self, call: Call) -> web.StreamResponse:
+        wanted, node = await call.body(NodeLabels), await self._node(call)
+        warnings = tuple(label_warnings(self._view, node, wanted.labels))
+        return call.json(LabelForecast(warnings=warnings))
+
     @handles(shoal_routes.NODE_SET_AVAILABILITY)
     async def availability(self, call: Call) -> web.StreamResponse:
         wanted, node = await call.body(AvailabilityChange), await self._node(call)
@@ -64,7 +78,10 @@ class HostHandlers:
     async def remove(self, call: Call) -> web.StreamResponse:
         node = await self._node(call)
         if node.is_connected and not node.left:
-            raise Conflict(f"node {name_of(node)} is up: run `docker swarm leave` there first")
+            raise Conflict(
+                f"node {name_of(node)} is up: `shoal node rm {quote(name_of(node))}` moves its"
+                " tasks, and then removes it"
+            )
         if node.spec.role == NodeRole.MANAGER:
             spec = replace(node.spec, role=NodeRole.WORKER.value)
             await self._nodes.update(node.id, spec, node.version)

@@ -8,8 +8,9 @@ from manager.member_groups import group_of
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
-from manager.orchestration.scheduler.path_pins import leave_command, pins_of
+from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_advice import has_running_peer, is_lost
 from manager.orchestration.scheduler.volume_claims import meets_constraints
 from manager.orchestration.scheduler.volume_groups import move_command, moving_together
 from manager.orchestration.scheduler.volume_holds import users_of
@@ -17,11 +18,13 @@ from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.replication.status import why_no_failover
 from manager.serving import is_on_down_node
 from manager.view import View
+from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import abandoned_hosts
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import volumes_of_task
@@ -30,6 +33,8 @@ from shoal.model.volumes.locations import VolumeClaim
 
 def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
     """Return a risk for each replicated service that writes to the node's disk."""
+    if is_lost(node):
+        return tuple(_of_lost_node(view, node))
     risks = {
         RiskyChange(
             kind=RiskKind.DRAIN,
@@ -43,6 +48,36 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
         for text in _effects(view, service, task, node)
     }
     return tuple(sorted(risks, key=lambda risk: risk.message))
+
+
+def _of_lost_node(view: View, node: Node) -> Iterator[RiskyChange]:
+    """Its tasks have stopped already, and nothing can be moved from it."""
+    for service in sorted(view.services(), key=lambda service: service.spec.name):
+        for text in _lost_effects(view, service.spec, node):
+            message = f"service {service.spec.name}: {text}"
+            yield RiskyChange(kind=RiskKind.DRAIN, service=service.spec.name, message=message)
+
+
+def _lost_effects(view: View, spec: ServiceSpec, node: Node) -> Iterator[str]:
+    host = name_of(node)
+    claimed = {c.volume for c in view.all_keyed(VolumeClaim, spec.name) if c.node_id == node.id}
+    if volumes := sorted(name for name in claimed if not replicated(view, (name,))):
+        restore = f"shoal volume restore {quote(volumes[0])} FILE"
+        if app := app_of(spec.labels):
+            restore = app_command("restore", app, ("--lost",))
+        remedy = f"If {host} is lost for good, restore a backup: {restore}"
+        if has_running_peer(view, spec):
+            remedy = (
+                "Replace this member with its program's own commands, since an older backup can"
+                " damage the cluster of the others"
+            )
+        yield f"it waits for its volume {volumes[0]} on {host}. {remedy}"
+    if paths := [p.path for p in pins_of(view, spec) if pinned_node(view, spec, p) == node.id]:
+        yield (
+            f"its host path {paths[0]} is on {host}, and Shoal has no backup of it. A new node"
+            f" named {host} runs the service with what it has at that path, so first restore"
+            " the files there"
+        )
 
 
 def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) -> str:

@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from shlex import quote
 
 from msgspec.structs import replace
 
@@ -15,8 +16,8 @@ from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
-from manager.orchestration.scheduler.volume_advice import is_lost
-from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
+from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
+from manager.orchestration.scheduler.volume_claims import report_of
 from manager.sidecars import linked_services
 from manager.view import View
 from shoal.model.errors import FailedPrecondition
@@ -165,14 +166,11 @@ def _choose(
         if not node.is_connected:
             return "it is down"
         if not accepts_new_tasks(node):
-            return "it accepts no tasks: set its availability to active"
+            return f"it accepts no tasks: run `shoal node activate {quote(name_of(node))}`"
         for volume in group:
             if (volume.volume, node.id) in taken:
                 return f"another replica has its volume {volume.volume} there"
-        for service in linked:
-            if not meets_constraints(service.spec, node):
-                return f"the constraints of service {service.spec.name} rule it out"
-        return ""
+        return next(filter(None, (why_ruled_out(service.spec, node) for service in linked)), "")
 
     def rank(node: Node) -> tuple[int | str, ...]:
         pins = (pinned_node(view, s.spec, pin) for s in linked for pin in pins_of(view, s.spec))

@@ -10,6 +10,7 @@ from manager.orchestration.scheduler.volume_claims import can_abandon, has_start
 from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
+from shoal.model.constraints import first_unmet, label_of, parse_all
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
@@ -64,6 +65,20 @@ class VolumeAdvice(NamedTuple):
 def is_lost(node: Node | None) -> bool:
     """Whether the volumes of a node cannot be read: it is down or removed."""
     return node is None or node.state is NodeState.DOWN
+
+
+def why_ruled_out(spec: ServiceSpec, node: Node) -> str:
+    """Name the constraint that a node does not meet, and the label that it needs; or ""."""
+    placement = spec.task_template.placement
+    unmet = first_unmet(parse_all(placement.constraints if placement else ()), node)
+    if unmet is None:
+        return ""
+    why = f"the constraints of service {spec.name} rule it out: it needs {unmet.text}"
+    if not (key := label_of(unmet)):
+        return why
+    change = (f"{key}={unmet.value}",) if unmet.equal else ("--rm", key)
+    command = join(("shoal", "node", "label", node.hostname or node.id, *change))
+    return f"{why}. To allow it, run `{command}`"
 
 
 def volume_advice(

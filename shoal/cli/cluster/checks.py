@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from shlex import quote
 from statistics import median
 from typing import NamedTuple
 
@@ -48,10 +49,14 @@ class Applicant(NamedTuple):
 
 
 def check_hosts(
-    applicants: Sequence[Applicant], node_names: Sequence[str], cluster_clock: float | None
+    applicants: Sequence[Applicant],
+    node_names: Sequence[str],
+    cluster_clock: float | None,
+    down_names: Sequence[str] = (),
 ) -> list[Objection]:
     """Check hosts that join nodes with these names and this `clock_ahead`, if there are any."""
-    found = [*_duplicates(applicants, node_names), *_clocks(applicants, cluster_clock)]
+    found = [*_duplicates(applicants, node_names, down_names)]
+    found += _clocks(applicants, cluster_clock)
     for applicant in applicants:
         found += _system(applicant)
         found += _ports(applicant)
@@ -77,13 +82,21 @@ def same_machines(facts: Mapping[str, HostFacts]) -> Iterator[Objection]:
             yield Objection(name, "", text)
 
 
-def _duplicates(applicants: Sequence[Applicant], nodes: Sequence[str]) -> Iterator[Objection]:
-    owners = {
-        node.lower(): f"node {node}. If that node is gone, run `shoal node rm {node}`"
-        for node in nodes
-    }
+def _duplicates(
+    applicants: Sequence[Applicant], nodes: Sequence[str], down: Sequence[str]
+) -> Iterator[Objection]:
+    owners = {node.lower(): f"node {node}" for node in nodes}
     for name, facts, *_ in applicants:
-        if (owner := owners.get(facts.hostname.lower())) is not None:
+        if facts.hostname.lower() in map(str.lower, down):
+            yield Objection(
+                name,
+                "",
+                f"its hostname is that of node {facts.hostname}, which is down.\n  To take that"
+                f" node's place, with its role and labels, run `shoal node add --replace"
+                f" {quote(name)}`. If that node will return, rename this host with `hostnamectl"
+                " set-hostname NAME`.",
+            )
+        elif (owner := owners.get(facts.hostname.lower())) is not None:
             yield Objection(
                 name,
                 "",

@@ -15,10 +15,10 @@ from shoal.model.mesh import DEFAULT_MESH_PORT
 from shoal.model.validate.mesh import MAX_ENDPOINTS, canonical_endpoint, canonical_options
 
 
-def add_destinations_argument(parser: argparse.ArgumentParser) -> None:
+def add_destinations_argument(parser: argparse.ArgumentParser, nargs: str = "+") -> None:
     parser.add_argument(
         "hosts",
-        nargs="+",
+        nargs=nargs,
         metavar="HOST",
         type=str.strip,
         help="[USER@]HOST[:PORT] or an alias of ~/.ssh/config; root, or a user with sudo",
@@ -36,8 +36,8 @@ def add_endpoint_argument(parser: argparse.ArgumentParser, remark: str) -> None:
     )
 
 
-def add_host_arguments(parser: argparse.ArgumentParser) -> None:
-    add_destinations_argument(parser)
+def add_host_arguments(parser: argparse.ArgumentParser, nargs: str = "+") -> None:
+    add_destinations_argument(parser, nargs)
     add_endpoint_argument(parser, "can be repeated")
     parser.add_argument(
         "--mesh-port",

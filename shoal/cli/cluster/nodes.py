@@ -1,7 +1,7 @@
 """Reads a cluster's nodes, changes their roles, and waits for the effect."""
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
@@ -80,6 +80,10 @@ class Node(SwarmJSON, frozen=True, kw_only=True):
         return self.status.state == "ready"
 
     @property
+    def is_down(self) -> bool:
+        return self.status.state == "down"
+
+    @property
     def has_its_role(self) -> bool:
         """Whether it has joined or left the managers, as its spec asks."""
         if self.manager_status is None:
@@ -118,6 +122,16 @@ async def set_role(cluster: Client, node_id: str, role: str) -> None:
             body=replace(node.spec, role=role),
             query={"version": str(node.version.index)},
         )
+
+
+async def set_labels(cluster: Client, node: Node, labels: Mapping[str, str]) -> None:
+    """Replace all labels. It fails if the node's spec was changed since `node` was read."""
+    await cluster.send(
+        "POST",
+        docker_routes.NODE_UPDATE.path(id=node.id),
+        body=replace(node.spec, labels=labels),
+        query={"version": str(node.version.index)},
+    )
 
 
 async def wait_for_role(cluster: Client, node_id: str, *, must_be_ready: bool = True) -> None:

@@ -1,7 +1,9 @@
 """`shoal node add`: installs the cluster's Shoal on hosts over ssh, and joins them."""
 
 import argparse
+import asyncio
 import sys
+from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress
 from functools import partial
 
@@ -10,19 +12,29 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import host_info
 from shoal.cli.cluster.architectures import architecture_warnings
 from shoal.cli.cluster.checks import check_hosts, same_machines
-from shoal.cli.cluster.enrollment import Recruit, enroll
+from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.host_facts import proven_difference
 from shoal.cli.cluster.host_options import add_host_arguments, options_of_hosts
-from shoal.cli.cluster.nodes import list_nodes, mesh_topology
+from shoal.cli.cluster.nodes import Node, list_nodes, mesh_topology
+from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.node.removal import lost_data
+from shoal.cli.node.replacement import (
+    Replacement,
+    describe_replacements,
+    plan_replacements,
+    take_places,
+)
 from shoal.cli.node.roles import advise_on_managers
 from shoal.cli.subcommands import Subcommands
-from shoal.common.clock import SystemClock
+from shoal.common.clock import SystemClock, monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.shoal_routes import MESH_STATUS
 from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.mesh_health.diagnosis import diagnose_mesh
 from shoal.model.mesh_health.findings import FindingKind
+
+_SETTLE_SECONDS, _POLL_SECONDS = 15.0, 1.0
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -39,9 +51,34 @@ def add_commands(commands: Subcommands) -> None:
     parser.add_argument(
         "--no-relay", action="store_true", help="do not relay other hosts' traffic"
     )
-    add_host_arguments(parser)
+    parser.add_argument(
+        "--replace",
+        nargs="?",
+        const="",
+        metavar="NODE",
+        help="take the role and labels of a node that is down, and remove that node (default:"
+        " the node with the host's hostname)",
+    )
+    parser.add_argument(
+        "-y", "--yes", action="store_true", help="with --replace, do not ask for confirmation"
+    )
+    add_host_arguments(parser, "*")
     add_connection_arguments(parser)
-    parser.set_defaults(action=partial(run_with_client, verb=_add))
+    parser.set_defaults(action=partial(_run, parser))
+
+
+def _run(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> int:
+    named = (arguments.replace or "").strip()
+    if named and (not arguments.hosts or "@" in named):  # `--replace` has taken a host
+        arguments.hosts, arguments.replace = [named, *arguments.hosts], ""
+    elif named and len(arguments.hosts) > 1:
+        parser.error(
+            f"--replace {named} takes one HOST. To replace several nodes that have their hosts'"
+            " hostnames, write USER@HOST for each, or put --replace last"
+        )
+    if not arguments.hosts:
+        parser.error("the following arguments are required: HOST")
+    return run_with_client(arguments, _add)
 
 
 async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
@@ -55,45 +92,85 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
     before = SystemClock().now().timestamp()
     info = await host_info(cluster)
     clock = proven_difference(info.system_time.timestamp(), before) if info.system_time else 0
+    cluster_id, replacements = info.swarm.cluster.key, list[Replacement]()
     async with enroll("Adding nodes", arguments, options) as (enrollment, recruits):
         enrollment.enforce(same_machines({r.name: r.facts for r in recruits}))
+        strangers = [
+            r.refusal() for r in recruits if r.is_node and r.state.node_id not in nodes
+        ]
+        if arguments.replace is not None and not strangers:
+            named, known = arguments.replace.strip(), list(nodes.values())
+            replacements = plan_replacements(recruits, known, named, arguments.role, cluster_id)
+        lost = [each.lost for each in replacements if each.lost]
+        kept = [node for node in nodes.values() if node not in lost]
         new = [recruit for recruit in recruits if not recruit.is_node]
         applicants = [recruit.applicant(has_mesh=has_mesh) for recruit in new]
-        enrollment.enforce(
-            [
-                *(r.refusal() for r in recruits if r.is_node and r.state.node_id not in nodes),
-                *check_hosts(applicants, [node.name for node in nodes.values()], clock),
-            ]
-        )
+        names, down = [n.name for n in kept], [n.name for n in kept if n.is_down]
+        enrollment.enforce([*strangers, *check_hosts(applicants, names, clock, down)])
+        losses = await lost_data(cluster, lost) if lost else []
+        await _confirm(enrollment, losses, is_confirmed=arguments.yes)
         await enrollment.install(new, cluster)
 
         async def join(recruit: Recruit) -> None:
-            cluster_id = info.swarm.cluster.key
-            await enrollment.join(
-                cluster, cluster_id, recruit, arguments.role, has_mesh=has_mesh
-            )
+            role = "worker" if replacements else arguments.role
+            await enrollment.join(cluster, cluster_id, recruit, role, has_mesh=has_mesh)
 
         await enrollment.progress.on_each(recruits, join)
-    for recruit in recruits:
-        if node := nodes.get(recruit.state.node_id):
-            print(
-                f"{node.name} is already a {node.spec.role} of this cluster; it stays as it is."
-            )
-        else:
-            print(f"Added {recruit.facts.hostname} as a {arguments.role}.")
-    sys.stdout.flush()
+        await take_places(cluster, cluster_id, replacements, enrollment.progress)
+    _report(recruits, replacements, nodes, arguments.role)
     for warning in architecture_warnings(await list_nodes(cluster), earlier=nodes):
         print(warning, file=sys.stderr)
     await advise_on_managers(cluster)
     if has_mesh:
-        await _warn_of_single_relays(cluster)
+        await _warn_of_single_relays(cluster, {recruit.facts.hostname for recruit in new})
     return 0
 
 
-async def _warn_of_single_relays(cluster: Client) -> None:
+async def _confirm(
+    enrollment: Enrollment, losses: Sequence[str], *, is_confirmed: bool
+) -> None:
+    """Without a terminal, `--replace` is consent enough: the node is down already."""
+    display, lines = enrollment.progress.display, [f"warning: {loss}" for loss in losses]
+    if lines and has_terminal() and not is_confirmed:
+        with display.paused():
+            await confirm(lines, "Replace the node?")
+        return
+    for line in lines:
+        display.note(printable(line))
+
+
+def _report(
+    recruits: Sequence[Recruit],
+    replacements: Sequence[Replacement],
+    earlier: Mapping[str, Node],
+    role: str,
+) -> None:
+    for line in describe_replacements(replacements):
+        print(printable(line))
+    for recruit in recruits:
+        if any(replacement.recruit is recruit for replacement in replacements):
+            continue
+        if node := earlier.get(recruit.state.node_id):
+            print(
+                f"{node.name} is already a {node.spec.role} of this cluster; it stays as it is."
+            )
+        else:
+            print(f"Added {recruit.facts.hostname} as a {role}.")
+    sys.stdout.flush()
+
+
+async def _warn_of_single_relays(cluster: Client, new: Set[str]) -> None:
+    """New hosts find their paths one by one, so each has a single relay at first."""
+    deadline = monotonic() + _SETTLE_SECONDS
     with suppress(Unavailable):  # the nodes were added; `shoal cluster status` has this too
-        for finding in diagnose_mesh(await cluster.get(MESH_STATUS.path(), MeshStatus)):
-            if finding.kind in (FindingKind.SINGLE_RELAY, FindingKind.QUORUM_RELAY):
-                print(
-                    printable(f"warning: {finding.summary}. {finding.remedy}."), file=sys.stderr
-                )
+        while True:
+            findings = [
+                finding
+                for finding in diagnose_mesh(await cluster.get(MESH_STATUS.path(), MeshStatus))
+                if finding.kind in (FindingKind.SINGLE_RELAY, FindingKind.QUORUM_RELAY)
+            ]
+            if not findings or not new or monotonic() > deadline:
+                break
+            await asyncio.sleep(_POLL_SECONDS)
+        for finding in findings:
+            print(printable(f"warning: {finding.summary}. {finding.remedy}."), file=sys.stderr)

@@ -1,8 +1,7 @@
 """`shoal node rm`: shows what would be lost, then drains, demotes and removes nodes."""
 
 import argparse
-import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from functools import partial
 from itertools import combinations
 
@@ -13,15 +12,14 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
 from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology, wait_while
-from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
 from shoal.cli.node.roles import advise_on_managers, change_role, find_nodes, remaining_manager
 from shoal.cli.subcommands import Subcommands
-from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
-from shoal.model.api.hosts import HostForecast, Inventory
+from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryItem
 from shoal.model.api.replicated_volumes import CopyState
-from shoal.model.errors import FailedPrecondition
+from shoal.model.api.volume_backups import app_command
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.mesh import MeshPeer
@@ -59,9 +57,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     nodes.sort(key=lambda node: node.is_ready)  # the quorum needs the others
     async with remaining_manager(client, nodes) as cluster:
         cluster_id = (await swarm_state(cluster)).cluster.key
-        await _confirm(
-            [f"warning: {text}" for text in await _losses(cluster, nodes)], arguments
-        )
+        losses = await _losses(cluster, nodes)
+        await confirm_warnings(losses, "remove", is_confirmed=arguments.yes)
         for node in nodes:  # first, because the cluster may refuse it
             if node.is_manager or not node.has_its_role:
                 print(f"Demoting {node.name}.", flush=True)
@@ -70,39 +67,35 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
         for node in nodes:
             path = docker_routes.NODE_REMOVE.path(id=node.id)
             await cluster.send("DELETE", path, query={"force": "1"})
-            update_cluster(cluster_id, partial(_forget, node.id))
+            update_cluster(cluster_id, partial(forget_node, node.id))
             print(f"Removed {node.name}. Its volumes and images stay on its disk.", flush=True)
         if any(node.is_manager for node in nodes):
             await advise_on_managers(cluster)
     return 0
 
 
-async def _confirm(warnings: Sequence[str], arguments: argparse.Namespace) -> None:
-    if warnings and has_terminal() and not arguments.yes:
-        await confirm(warnings, "Remove anyway?")
-        return
-    for warning in warnings:
-        print(printable(warning), file=sys.stderr)
-    if warnings and not arguments.yes:
-        raise FailedPrecondition("nothing was changed: add --yes to remove anyway")
-
-
 async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     """Return what the cluster would lose with these nodes."""
-    volumes = await cluster.get(shoal_routes.INVENTORY.path(kind="volumes"), Inventory)
-    losses = list(lost_copies(volumes, {node.id for node in nodes}))
+    losses = await lost_data(cluster, nodes)
+    if topology := await mesh_topology(cluster):
+        losses += lost_paths(topology.peers, {node.id for node in nodes})
+    return losses
+
+
+async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
+    """Return the volumes that are on these nodes, and the services that need them."""
+    path = shoal_routes.INVENTORY.path(kind="volumes")
+    volumes = await cluster.get(path, Inventory, query={"all": "1"})
+    down = {node.id for node in nodes if not node.is_ready}
+    losses = list(lost_copies(volumes, {node.id for node in nodes}, down))
     for node in nodes:
-        own = [v.name for v in volumes.items if node.id in v.nodes and v.detail == "local"]
-        if own:
-            losses.append(
-                f"the cluster loses the data in {counted(len(own), 'volume')} on {node.name}:"
-                f" {first_names(own, _NAMED)}. To keep a volume, first run: shoal volume move"
-                f" VOLUME --node {node.name} --to NODE"
-            )
+        own = [v for v in volumes.items if node.id in v.nodes and v.detail == "local"]
         if not node.is_ready:
+            losses += _of_lost_node(node, [v for v in own if v.state != OUTDATED])
+        elif own:
             losses.append(
-                f"{node.name} is {node.status.state}, so its volumes cannot be listed or moved."
-                " The cluster loses their data"
+                f"the cluster loses the data in {_volumes_on(node, own)}. To keep a volume,"
+                f" first run: shoal volume move VOLUME --node {node.name} --to NODE"
             )
         elif any(f" of {node.name} are missing: " in notice for notice in volumes.notices):
             losses.append(
@@ -111,18 +104,38 @@ async def _losses(cluster: Client, nodes: Sequence[Node]) -> list[str]:
             )
         path = shoal_routes.NODE_FORECAST.path(id=node.id)
         forecast = await cluster.get(path, HostForecast, query={"event": "drain"})
-        stuck = {service.name: service for service in forecast.services if service.unplaced}
+        stuck = {s.name: s for s in forecast.services if s.unplaced and node.is_ready}
         losses += (
             f"service {name}: {counted(service.unplaced, 'task')} cannot move: {service.reason}"
             for name, service in stuck.items()
         )
         losses += (risk.message for risk in forecast.risks if risk.service not in stuck)
-    if topology := await mesh_topology(cluster):
-        losses += lost_paths(topology.peers, {node.id for node in nodes})
     return losses
 
 
-def lost_copies(volumes: Inventory, leaving: set[str]) -> Iterator[str]:
+def _volumes_on(node: Node, volumes: Sequence[InventoryItem]) -> str:
+    names = first_names([volume.name for volume in volumes], _NAMED)
+    return f"{counted(len(volumes), 'volume')} on {node.name}: {names}"
+
+
+def _of_lost_node(node: Node, volumes: Sequence[InventoryItem]) -> Iterator[str]:
+    if not volumes:
+        yield f"{node.name} is {node.status.state}. Its last report lists no plain volumes"
+        return
+    apps = sorted({volume.app for volume in volumes} - {""})
+    ways = [f"`{app_command('restore', app, ('--lost',))}`" for app in apps]
+    if not all(volume.app for volume in volumes):
+        ways.append("`shoal volume restore VOLUME FILE` outside of apps")
+    yield (
+        f"{node.name} is {node.status.state}, so nothing can be moved, and the cluster loses"
+        f" the data in {_volumes_on(node, volumes)}. `shoal app restore --lost` brings back an"
+        f" app's last backup, without later changes. Here: {', '.join(ways)}"
+    )
+
+
+def lost_copies(
+    volumes: Inventory, leaving: set[str], down: Container[str] = ()
+) -> Iterator[str]:
     """Yield a warning for each replicated volume that has a current copy on a leaving node."""
     for status in filter(None, (volume.replication for volume in volumes.items)):
         current = [
@@ -136,9 +149,15 @@ def lost_copies(volumes: Inventory, leaving: set[str]) -> Iterator[str]:
                 " has a new one"
             )
         elif lost:
+            remedy = f"To keep it, first run: shoal volume move {status.name} --to NODE"
+            if all(copy.node in down for copy in current):
+                remedy = (
+                    f"Without later changes, `shoal volume promote {status.name}` uses a stale"
+                    " copy, and `shoal app restore --lost` a backup"
+                )
             yield (
                 f"the cluster loses the data in volume {status.name}, which is current only on"
-                f" {lost}. To keep it, first run: shoal volume move {status.name} --to NODE"
+                f" {lost}. {remedy}"
             )
 
 
@@ -183,6 +202,6 @@ async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None
         await wait_while(obstacle, _DRAIN_SECONDS, remedy)
 
 
-def _forget(node_id: str, saved: SavedCluster) -> None:
+def forget_node(node_id: str, saved: SavedCluster) -> None:
     saved.nodes = [node for node in saved.nodes if node.node_id != node_id]
     saved.removed.append(node_id)

@@ -2,6 +2,7 @@
 
 GET    /shoal/v1/nodes/ID/forecast?event=drain|loss    HostForecast; changes nothing
 POST   /shoal/v1/nodes/ID/availability                 AvailabilityChange
+POST   /shoal/v1/nodes/ID/labels/forecast              NodeLabels -> LabelForecast
 POST   /shoal/v1/nodes/ID/remove       demotes and removes a host that is not connected
 POST   /shoal/v1/nodes/ID/prune        removes unused images and build caches -> Pruned
 DELETE /shoal/v1/nodes/ID/KIND/NAME    removes one of its images, volumes or networks
@@ -26,6 +27,18 @@ class AvailabilityChange(FullJSON, frozen=True, kw_only=True):
     """A request to set a node's availability: `active`, `pause` or `drain`."""
 
     availability: str
+
+
+class NodeLabels(FullJSON, frozen=True, kw_only=True):
+    """All labels that a node would have."""
+
+    labels: Mapping[str, str] = {}
+
+
+class LabelForecast(FullJSON, frozen=True, kw_only=True):
+    """One warning for each service whose placement the labels would break."""
+
+    warnings: tuple[str, ...] = ()
 
 
 class Pruned(FullJSON, frozen=True, kw_only=True):

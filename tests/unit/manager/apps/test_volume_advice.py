@@ -7,10 +7,14 @@ from msgspec.structs import replace
 
 from manager.apps.specs.drain_risks import drain_risks
 from manager.backup.volume_moves import new_hold
+from manager.orchestration.scheduler.volume_advice import why_ruled_out
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Create, Update
 from shoal.model.replication.records import Phase, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication, ReplicationReport
+from shoal.model.spec.task import Placement
+from shoal.model.states import NodeState
+from tests.builders import make_node, make_spec
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import (
     app,
@@ -107,3 +111,23 @@ async def test_deploy_waits_while_the_copies_of_a_volume_are_created(shop: AppCl
 async def test_deploy_fails_if_the_copies_are_never_created(shop: AppCluster) -> None:
     (failure,) = (await deploy_replicated(shop, None)).failures
     assert "its two copies are created" in failure.message
+
+
+@simulated
+async def test_warning_for_a_lost_node_advises_a_restore_and_no_move(shop: AppCluster) -> None:
+    await shop.deploy(app(db=service(volume("v"), on="w1"), web=service(bind("/srv"), on="w1")))
+    lost = replace(node_named(shop, "w1"), state=NodeState.DOWN)
+    found = {risk.service: risk.message for risk in drain_risks(shop.memory, lost)}
+    assert found["shop_db"].endswith("restore a backup: shoal app restore --app shop --lost")
+    assert not any("move" in text or "active again" in text for text in found.values())
+
+
+def test_node_that_lacks_a_label_is_told_how_to_get_it() -> None:
+    def why(constraint: str) -> str:
+        spec = make_spec(placement=Placement(constraints=(constraint,)))
+        return why_ruled_out(spec, make_node(labels={"zone": "home"}))
+
+    assert why("node.labels.disk == ssd").endswith("`shoal node label host-n1 disk=ssd`")
+    assert why("node.labels.zone!=home").endswith("`shoal node label host-n1 --rm zone`")
+    assert why("node.role==manager").endswith("it needs node.role==manager")
+    assert not why("node.role==worker")

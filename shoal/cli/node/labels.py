@@ -1,0 +1,108 @@
+"""`shoal node label`: lists, sets and removes the labels that placement constraints use."""
+
+import argparse
+from collections.abc import Mapping, Sequence
+from functools import partial
+
+import msgspec
+
+from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes, set_labels
+from shoal.cli.confirmation import add_yes_argument, confirm_warnings
+from shoal.cli.subcommands import Subcommands
+from shoal.cli.tables import print_table
+from shoal.common.error_text import printable
+from shoal.model.api.hosts import LabelForecast, NodeLabels
+from shoal.model.api.shoal_routes import NODE_LABEL_FORECAST
+from shoal.model.errors import InvalidArgument
+
+
+def add_commands(commands: Subcommands) -> None:
+    text = "list, set or remove the labels of nodes, which placement constraints use"
+    parser = commands.add_parser("label", help=text, description=text)
+    parser.add_argument(
+        "node", nargs="?", metavar="NODE", help="node name or ID (default: list those of all)"
+    )
+    parser.add_argument("labels", nargs="*", metavar="KEY=VALUE", help="a label to set")
+    parser.add_argument(
+        "--rm",
+        "--remove",
+        dest="removed",
+        action="append",
+        default=[],
+        metavar="KEY",
+        help="remove this label; can be repeated",
+    )
+    parser.add_argument("--json", action="store_true", help="print the labels as JSON")
+    add_yes_argument(parser)
+    add_connection_arguments(parser)
+    parser.set_defaults(action=partial(run_with_client, verb=_label))
+
+
+async def _label(client: Client, arguments: argparse.Namespace) -> int:
+    wanted = _parse(arguments.labels, arguments.removed)
+    if arguments.node is None:
+        if arguments.removed:
+            raise InvalidArgument("name the node: shoal node label NODE --rm KEY")
+        _print(await list_nodes(client), as_json=arguments.json)
+        return 0
+    if "=" in arguments.node:
+        raise InvalidArgument("name the node first: shoal node label NODE KEY=VALUE")
+    node = await inspect_node(client, arguments.node)
+    own = node.spec.labels
+    if missing := [key for key in arguments.removed if key not in own]:
+        raise InvalidArgument(
+            f"{node.name} has no label {missing[0]!r}; it has"
+            f" {printable(', '.join(sorted(own))) or 'none'}"
+        )
+    labels = {key: own[key] for key in own if key not in arguments.removed} | wanted
+    if labels != own:
+        warnings = await _warnings(client, node, labels)
+        await confirm_warnings(warnings, "change the labels", is_confirmed=arguments.yes)
+        await set_labels(client, node, labels)
+        node = await inspect_node(client, node.id)
+    _print([node], as_json=arguments.json)
+    return 0
+
+
+def _parse(texts: Sequence[str], removed: Sequence[str]) -> dict[str, str]:
+    labels = {}
+    for text in texts:
+        key, equals, value = (part.strip() for part in text.partition("="))
+        if not (key and equals):
+            raise InvalidArgument(
+                f"{text!r} is not KEY=VALUE. To remove a label, write --rm KEY"
+            )
+        if value.startswith("=") or key.endswith("!") or key.lower().startswith("node.labels."):
+            raise InvalidArgument(
+                f"{text!r} is written like a constraint. For node.labels.disk==ssd, the label"
+                " is disk=ssd"
+            )
+        if key in removed:
+            raise InvalidArgument(f"the label {key!r} is both set and removed")
+        labels[key] = value
+    return labels
+
+
+async def _warnings(client: Client, node: Node, labels: Mapping[str, str]) -> Sequence[str]:
+    path, body = NODE_LABEL_FORECAST.path(id=node.id), NodeLabels(labels=labels)
+    try:
+        return (await client.call("POST", path, LabelForecast, body=body)).warnings
+    except UnknownRoute:
+        if node.spec.labels.items() <= labels.items():
+            return ()
+        return ("this manager's version cannot tell which services need the present labels",)
+
+
+def _print(nodes: Sequence[Node], *, as_json: bool) -> None:
+    nodes = sorted(nodes, key=lambda node: (node.name, node.id))
+    if as_json:
+        listed = [{"ID": n.id, "Name": n.name, "Labels": n.spec.labels} for n in nodes]
+        print(msgspec.json.encode(listed).decode())
+    else:
+        print_table(("NODE", "LABELS"), ((n.name, listed_labels(n.spec.labels)) for n in nodes))
+
+
+def listed_labels(labels: Mapping[str, str]) -> str:
+    return printable(", ".join(map("=".join, sorted(labels.items())))) or "-"
