@@ -27,6 +27,7 @@ from agent.api.listeners.tcp_access import TcpAccess
 from agent.api.listeners.unix_sockets import ListeningSockets
 from agent.api.mesh import MeshHandlers
 from agent.api.observability import observe_host
+from agent.api.quorum import QuorumHandlers
 from agent.api.restore import RestoreHandlers
 from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
@@ -186,6 +187,7 @@ async def _serve(
     router.bind_all(
         RestoreHandlers(membership, commands, engine, config.manager_socket),
         MeshHandlers(mesh, commands),
+        QuorumHandlers(membership, gateway),
     )
     router.bind_lazily("replication", partial(_load_peer_handlers, replication))
     server, activity = await _api_server(config, engine, images, network, router, stack)

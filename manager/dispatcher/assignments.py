@@ -88,8 +88,9 @@ def shared_assignments(view: View, known_peers: tuple[Peer, ...] = ()) -> Shared
         peers=peers_in(view, known_peers),
         managers=ManagerSet(
             managers=tuple(
-                ManagerAddress(node_id=node, address=address)
-                for node, address in managers_in(view).items()
+                ManagerAddress(node_id=node.id, address=address, hostname=node.hostname)
+                for identity, address in managers_in(view).items()
+                if (node := view.node(identity)) is not None
             )
         ),
         port=cluster.data_path_port if cluster is not None else 4789,

@@ -262,10 +262,14 @@ class IngressPort(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
 
 class ManagerAddress(msgspec.Struct, frozen=True, kw_only=True, gc=False):
-    """A manager that this node may connect to, and its gRPC address `host:port`."""
+    """A manager that this node may connect to, and its gRPC address `host:port`.
+
+    `hostname` names it while there is no quorum; managers before 0.4 do not send it.
+    """
 
     node_id: NodeID
     address: str
+    hostname: str = ""
 
 
 class IngressSet(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -13,6 +13,7 @@ from agent.api.log_search import LogSearchHandler
 from agent.api.mesh import MeshHandlers
 from agent.api.metrics import MetricsHandler
 from agent.api.observability import ChartHandlers
+from agent.api.quorum import QuorumHandlers
 from agent.api.restore import RestoreHandlers
 from agent.api.volume_copies import VolumeCopyHandlers
 from agent.audit.recorder import Recorder
@@ -61,6 +62,7 @@ def _agent_router(nothing: Any) -> Router:
         LogSearchHandler(nothing, ""),
         RestoreHandlers(nothing, nothing, nothing, Path()),
         MeshHandlers(nothing, nothing),
+        QuorumHandlers(nothing, nothing),
         Recorder(nothing, "", nothing, nothing),
     )
     router.bind_lazily("replication", load_copies)

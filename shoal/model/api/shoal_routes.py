@@ -278,6 +278,8 @@ RECREATION_LATER_APPS = Route(
     "GET", "/shoal/v1/recreation/later-apps", ADMIN, stream=True, feature="backups"
 )
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
+HOST_STORE = Route("GET", "/shoal/v1/host/store", ADMIN, stream=True)
+HOST_QUORUM = Route("GET", "/shoal/v1/host/quorum", ADMIN, stream=True)
 
 # Scheduled backups of volumes, and restoring an app
 VOLUME_BACKUPS_STATUS = Route(

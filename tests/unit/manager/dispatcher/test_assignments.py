@@ -134,7 +134,7 @@ def test_assignments_list_mesh_peers_and_managers() -> None:
     view.extend(bare)
     part = shared_assignments(tables(*view))
     assert part.managers == ManagerSet(
-        managers=(ManagerAddress(node_id=N1, address="10.9.0.1:2377"),)
+        managers=(ManagerAddress(node_id=N1, address="10.9.0.1:2377", hostname="host-n1"),)
     )
     first = Peer(node_id=N1, address="10.8.0.1", subnet="10.128.0.0/24")
     second = Peer(node_id=NodeID("n2"), address="10.9.0.2", subnet="10.128.1.0/24")
