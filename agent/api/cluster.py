@@ -6,7 +6,7 @@ streams and upgraded connections. `Cluster` is the interface for the rest of the
 """
 
 import asyncio
-from collections.abc import AsyncIterable, AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
 from typing import Any, Protocol
@@ -25,7 +25,7 @@ from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router, handles
-from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient, no_answer
+from shoal.common.engine_http.unix_client import LOCAL_MANAGER, NoAnswer, UnixClient, no_answer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.swarm_ports import describe_ports
@@ -147,7 +147,12 @@ class Membership(Protocol):
 
 
 class ClusterGateway:
-    """Implements `Cluster`; forwards requests to this host's manager, if there is one."""
+    """Implements `Cluster`; forwards requests to this host's manager, if there is one.
+
+    Attributes:
+        why_no_quorum: explains a silent manager, which does not listen until it has had a
+            quorum; returns "" if that is not the reason.
+    """
 
     def __init__(
         self, socket: Path, membership: Membership, commands: MembershipCommands
@@ -158,6 +163,7 @@ class ClusterGateway:
         )
         self._membership = membership
         self._commands = commands
+        self.why_no_quorum: Callable[[], Awaitable[str]] | None = None
 
     def node_images(self) -> NodeImages:
         """Return how this node's tasks get their images."""
@@ -169,6 +175,7 @@ class ClusterGateway:
     def stop_waiting(self) -> None:
         """Stop waiting for a stopped manager, so requests don't delay a restart."""
         self._manager.stop_waiting()
+        self.why_no_quorum = None
 
     @handles(docker_routes.SWARM_INIT, stream=True)
     async def init(self, call: Call) -> web.StreamResponse:
@@ -207,7 +214,31 @@ class ClusterGateway:
         call.is_forwarded = True
         self._check_is_manager()
         body = None if call.wants_upgrade else await call.raw_body()  # buffered for retries
-        return await reverse_proxy.forward(call, self._manager, body=body)
+        try:
+            return await reverse_proxy.forward(call, self._manager, body=body)
+        except NoAnswer as error:
+            raise await self._explained(error) from error
+
+    async def _explained(self, error: NoAnswer) -> Unavailable:
+        reason = await self.why_no_quorum() if self.why_no_quorum is not None else ""
+        return Unavailable(reason or str(error), retry_after=error.retry_after)
+
+    async def has_quorum(self) -> bool:
+        """Whether this host's manager can read the current state."""
+        if not self.is_manager:
+            return False
+        try:
+            return not (await self._manager_info())["Swarm"]["Error"]
+        except ClusterError:
+            return False
+
+    async def _manager_info(self) -> Any:
+        request = Request("GET", shoal_routes.MANAGER_INFO.path())
+        try:
+            async with asyncio.timeout(_INFO_SECONDS):
+                return await self._manager.fetch_json(request)
+        except TimeoutError as error:
+            raise no_answer(LOCAL_MANAGER) from error
 
     @property
     def is_manager(self) -> bool:
@@ -261,12 +292,9 @@ class ClusterGateway:
         if not section["ControlAvailable"]:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:
-            async with asyncio.timeout(_INFO_SECONDS):
-                answer = await self._manager.fetch_json(
-                    Request("GET", shoal_routes.MANAGER_INFO.path())
-                )
-        except (ClusterError, TimeoutError) as error:
-            reason = str(error) or f"{LOCAL_MANAGER} does not respond"
+            answer = await self._manager_info()
+        except ClusterError as error:
+            reason = str(await self._explained(error) if isinstance(error, NoAnswer) else error)
             log.info("no cluster info from the manager", reason=reason)
             return ClusterInfo({**section, "Error": reason})
         return ClusterInfo(

@@ -57,6 +57,11 @@ class SwarmState(SwarmJSON, frozen=True, kw_only=True):
     manager_contacts: Mapping[str, str] = field(default_factory=dict)
     nodes_digest: str = ""
 
+    @property
+    def has_quorum(self) -> bool:
+        """A manager that has lost the quorum since its start still names its cluster."""
+        return bool(self.cluster.id) and not self.error
+
 
 class HostInfo(SwarmJSON, frozen=True, kw_only=True):
     """`name` is the hostname that the host's node has or will have."""

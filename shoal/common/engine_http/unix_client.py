@@ -135,9 +135,13 @@ class _IdleConnection(asyncio.Protocol):
         self.close()
 
 
-def no_answer(server: str) -> Unavailable:
+class NoAnswer(Unavailable):
+    """The server does not listen, or closes each connection."""
+
+
+def no_answer(server: str) -> NoAnswer:
     """Return the error for a server that is down."""
-    return Unavailable(f"{server} does not respond; try again in a moment", retry_after=1)
+    return NoAnswer(f"{server} does not respond; try again in a moment", retry_after=1)
 
 
 async def connect_with_retries(

@@ -1,0 +1,112 @@
+"""Asks the other managers' agents whether they are there, and how new their store is."""
+
+import asyncio
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from agent.cluster.host_cluster import HostCluster
+from shoal.common.engine_http.callers import caller_headers
+from shoal.common.engine_http.client import Client, Streams
+from shoal.common.engine_http.client_request import Request
+from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.host.config import host_and_port
+from shoal.common.pki.identity import Identity
+from shoal.common.pki.tls import client_context
+from shoal.model.api.docker_routes import PING
+from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
+from shoal.model.api.shoal_routes import HOST_STORE
+from shoal.model.assignment import ManagerAddress
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+
+_CONNECT_SECONDS = 3.0
+_ANSWER_SECONDS = 30.0
+_ANSWER_BYTES = 1 << 16
+_OK = 200
+
+
+class ManagerContacts:
+    """Contacts the managers that this node last knew. It needs no running manager."""
+
+    def __init__(self, membership: HostCluster) -> None:
+        self._membership = membership
+
+    async def why_no_quorum(self) -> str:
+        """Name the silent managers if they are too many for a quorum; else return ""."""
+        if self._membership.identity is None:
+            return ""
+        quorum = await self.ask(None)
+        return "" if quorum.has_majority or not quorum.managers else quorum.explanation
+
+    async def ask(self, own: StoreState | None) -> HostQuorum:
+        """With this host's `own` state, ask the others for theirs."""
+        agent, current = self._membership.agent, self._membership.identity
+        if agent is None or current is None:
+            raise FailedPrecondition("this host is not part of a cluster")
+        known = [manager for manager in agent.state().managers if manager.node_id]
+        async with asyncio.TaskGroup() as group:
+            tasks = [
+                group.create_task(self._contact(manager, current.get(), own), name="manager")
+                for manager in known
+            ]
+        in_mesh = await self._in_mesh()
+        contacts = [_with_mesh(task.result(), in_mesh) for task in tasks]
+        contacts.sort(key=lambda contact: contact.name)
+        return HostQuorum(
+            managers=tuple(contacts), has_mesh=bool(self._membership.mesh.address)
+        )
+
+    async def _in_mesh(self) -> dict[str, ManagerContact]:
+        """Return the peers' names, and the endpoints of those that have no path."""
+        try:
+            mesh = await self._membership.mesh.status()
+        except (NotFound, FailedPrecondition):  # there is none, or `docker info` has its error
+            return {}
+        tried = {path.peer: path.tried for path in mesh.paths if path.kind == "none"}
+        return {
+            peer.node_id: ManagerContact(
+                node_id=peer.node_id,
+                name=peer.name,
+                tried=(tried[peer.address] or peer.given_endpoints)
+                if peer.address in tried
+                else (),
+            )
+            for peer in mesh.membership.topology.peers
+        }
+
+    async def _contact(
+        self, manager: ManagerAddress, me: Identity, own: StoreState | None
+    ) -> ManagerContact:
+        found = ManagerContact(
+            node_id=manager.node_id, name=manager.hostname or manager.node_id
+        )
+        if manager.node_id == me.node_id:
+            return replace(found, responds=True, store=own)
+        host = manager.address.rpartition(":")[0].strip("[]")
+        port = self._membership.config.agent_port
+
+        async def connect() -> Streams:
+            async with asyncio.timeout(_CONNECT_SECONDS):
+                return await asyncio.open_connection(
+                    host, port, ssl=client_context(me), server_hostname=manager.node_id
+                )
+
+        request = Request("GET", (PING if own is None else HOST_STORE).path())
+        try:
+            async with asyncio.timeout(_CONNECT_SECONDS if own is None else _ANSWER_SECONDS):
+                client = Client(found.name, connect, caller_headers)
+                status, body = await client.fetch(request, _ANSWER_BYTES)
+        except (OSError, Unavailable):  # TimeoutError is an OSError
+            return replace(found, tried=(host_and_port(host, port),))
+        if status != _OK:
+            return replace(found, responds=True, error=parse_error(status, body).message)
+        store = None if own is None else msgspec.json.decode(body, type=StoreState)
+        return replace(found, responds=True, store=store)
+
+
+def _with_mesh(contact: ManagerContact, peers: Mapping[str, ManagerContact]) -> ManagerContact:
+    if (peer := peers.get(contact.node_id)) is None:
+        return contact
+    tried = () if contact.responds else peer.tried or contact.tried
+    return replace(contact, name=peer.name or contact.name, tried=tried)

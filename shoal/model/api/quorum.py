@@ -1,0 +1,74 @@
+"""What a manager's host knows of the quorum. Its agent answers, so it needs no quorum.
+
+GET /shoal/v1/host/store     StoreState of this host
+GET /shoal/v1/host/quorum    HostQuorum: asks each manager's host for its StoreState
+"""
+
+from datetime import datetime
+
+from shoal.model.formats.json_names import FullJSON
+
+RECOVER_COMMAND = "shoal cluster recover"
+
+
+class StoreState(FullJSON, frozen=True, kw_only=True):
+    """How new a host's copy of the store is.
+
+    Attributes:
+        incarnation: rises with each restore and forced new cluster.
+        commit: the index of the last Raft entry that it knows to be committed; 0 without data.
+        written_at: when it last wrote to its Raft log.
+    """
+
+    has_quorum: bool = False
+    incarnation: int = 0
+    commit: int = 0
+    written_at: datetime | None = None
+
+
+class ManagerContact(FullJSON, frozen=True, kw_only=True):
+    """A manager, as one host reaches it.
+
+    Attributes:
+        name: its hostname if that is known, or else its node ID.
+        tried: the endpoints at which it does not respond.
+        store: None if it is silent, or responds with `error`.
+    """
+
+    node_id: str
+    name: str
+    responds: bool = False
+    tried: tuple[str, ...] = ()
+    store: StoreState | None = None
+    error: str = ""
+
+    @property
+    def place(self) -> str:
+        return f"{self.name} (tried {', '.join(self.tried)})" if self.tried else self.name
+
+
+class HostQuorum(FullJSON, frozen=True, kw_only=True):
+    """The managers that a host last knew, including its own."""
+
+    managers: tuple[ManagerContact, ...] = ()
+    has_mesh: bool = False
+
+    @property
+    def needed(self) -> int:
+        return len(self.managers) // 2 + 1
+
+    @property
+    def has_majority(self) -> bool:
+        return sum(manager.responds for manager in self.managers) >= self.needed
+
+    @property
+    def explanation(self) -> str:
+        """Why there is no quorum, and what to do; only true without a majority."""
+        silent = "; ".join(manager.place for manager in self.managers if not manager.responds)
+        repair = "shoal node repair" if self.has_mesh else RECOVER_COMMAND
+        return (
+            f"no quorum: the cluster needs {self.needed} of its {len(self.managers)} managers,"
+            f" and there is no response from {silent}. Start them. If their IP addresses have"
+            f" changed, run `{repair} USER@HOST...` with the new ones. If they are lost for"
+            f" good, run `{RECOVER_COMMAND}`"
+        )
