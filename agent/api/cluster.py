@@ -217,11 +217,12 @@ class ClusterGateway:
         try:
             return await reverse_proxy.forward(call, self._manager, body=body)
         except NoAnswer as error:
-            raise await self._explained(error) from error
+            raise await self._explained(error) from None
 
-    async def _explained(self, error: NoAnswer) -> Unavailable:
-        reason = await self.why_no_quorum() if self.why_no_quorum is not None else ""
-        return Unavailable(reason or str(error), retry_after=error.retry_after)
+    async def _explained(self, error: ClusterError) -> ClusterError:
+        if not isinstance(error, NoAnswer) or self.why_no_quorum is None:
+            return error
+        return Unavailable(await self.why_no_quorum() or str(error), retry_after=1)
 
     async def has_quorum(self) -> bool:
         """Whether this host's manager can read the current state."""
@@ -294,7 +295,7 @@ class ClusterGateway:
         try:
             answer = await self._manager_info()
         except ClusterError as error:
-            reason = str(await self._explained(error) if isinstance(error, NoAnswer) else error)
+            reason = str(await self._explained(error))
             log.info("no cluster info from the manager", reason=reason)
             return ClusterInfo({**section, "Error": reason})
         return ClusterInfo(

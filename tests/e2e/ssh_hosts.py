@@ -14,7 +14,7 @@ import socket
 import subprocess
 import sys
 import sysconfig
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -129,13 +129,14 @@ def ssh_address(host: HostPlan) -> tuple[str, int]:
 
 
 @contextmanager
-def ssh_hosts(plan: SandboxPlan) -> Iterator[Laptop]:
-    """Run an sshd on each host during the block. A host's power cut ends its access."""
+def ssh_hosts(plan: SandboxPlan, names: Container[str] = ()) -> Iterator[Laptop]:
+    """Run an sshd on each host, or the named ones. A host's power cut ends its access."""
+    hosts = [host for host in plan.hosts if not names or host.name in names]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(TemporaryDirectory(prefix="shoal-ssh-")))
         _write_files(plan, directory)
-        daemons = [stack.enter_context(_sshd(host, directory)) for host in plan.hosts]
-        for host, daemon in zip(plan.hosts, daemons, strict=True):
+        daemons = [stack.enter_context(_sshd(host, directory)) for host in hosts]
+        for host, daemon in zip(hosts, daemons, strict=True):
             eventually(lambda h=host, d=daemon: _is_listening(h) or d.poll() is not None, bool)
             assert daemon.poll() is None, (directory / f"{host.name}.log").read_text()
         yield Laptop(directory / "laptop")

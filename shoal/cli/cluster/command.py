@@ -4,7 +4,16 @@ import argparse
 
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.selection import has_connection_flag
-from shoal.cli.cluster import create, join_port, log_driver, saved, status, take_over, upgrade
+from shoal.cli.cluster import (
+    create,
+    join_port,
+    log_driver,
+    lost_quorum,
+    saved,
+    status,
+    take_over,
+    upgrade,
+)
 from shoal.cli.subcommands import add_subcommands
 from shoal.model.errors import InvalidArgument
 
@@ -14,6 +23,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     create.add_commands(commands)
     status.add_commands(commands)
     upgrade.add_commands(commands)
+    lost_quorum.add_commands(commands)
     take_over.add_commands(commands)
     saved.add_commands(commands)
     join_port.add_commands(commands)

@@ -63,6 +63,7 @@ shoal cluster create --from s3://backups/shoal root@a root@b root@c
 shoal cluster connect root@a
 shoal cluster status
 shoal cluster upgrade
+shoal cluster recover
 shoal cluster take-over
 shoal cluster log-driver journald
 shoal node add root@d

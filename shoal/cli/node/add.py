@@ -16,6 +16,7 @@ from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.host_facts import proven_difference
 from shoal.cli.cluster.host_options import add_host_arguments, options_of_hosts
 from shoal.cli.cluster.nodes import Node, list_nodes, mesh_topology
+from shoal.cli.cluster.role_changes import advise_on_managers
 from shoal.cli.confirmation import confirm, has_terminal
 from shoal.cli.node.removal import lost_data
 from shoal.cli.node.replacement import (
@@ -24,7 +25,6 @@ from shoal.cli.node.replacement import (
     plan_replacements,
     take_places,
 )
-from shoal.cli.node.roles import advise_on_managers
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import SystemClock, monotonic
 from shoal.common.error_text import printable

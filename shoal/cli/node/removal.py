@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Container, Iterator, Sequence
 from functools import partial
 from itertools import combinations
+from shlex import quote
 
 import msgspec
 
@@ -12,14 +13,14 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
 from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology, wait_while
+from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
-from shoal.cli.node.roles import advise_on_managers, change_role, find_nodes, remaining_manager
+from shoal.cli.node.roles import find_nodes, remaining_manager
 from shoal.cli.subcommands import Subcommands
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryItem
 from shoal.model.api.replicated_volumes import CopyState
-from shoal.model.api.volume_backups import app_command
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.mesh import MeshPeer
@@ -123,13 +124,14 @@ def _of_lost_node(node: Node, volumes: Sequence[InventoryItem]) -> Iterator[str]
         yield f"{node.name} is {node.status.state}. Its last report lists no plain volumes"
         return
     apps = sorted({volume.app for volume in volumes} - {""})
-    ways = [f"`{app_command('restore', app, ('--lost',))}`" for app in apps]
+    ways = [f"`shoal app restore --lost --app {quote(app)}`" for app in apps]
+    ways = ways or ["`shoal app restore --lost` for an app"]
     if not all(volume.app for volume in volumes):
-        ways.append("`shoal volume restore VOLUME FILE` outside of apps")
+        ways.append("`shoal volume restore VOLUME FILE` for a volume outside of apps")
     yield (
         f"{node.name} is {node.status.state}, so nothing can be moved, and the cluster loses"
-        f" the data in {_volumes_on(node, volumes)}. `shoal app restore --lost` brings back an"
-        f" app's last backup, without later changes. Here: {', '.join(ways)}"
+        f" the data in {_volumes_on(node, volumes)}. To restore backups, which lack the"
+        f" later changes, run {', '.join(ways)}"
     )
 
 

@@ -34,7 +34,13 @@ from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.api.quorum import RECOVER_COMMAND
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 from shoal.model.mesh import MeshPeer, MeshTopology
 from shoal.model.spec.cluster import RemoteManagers
 from shoal.model.validate.mesh import canonical_options, is_in_mesh, usable_addresses
@@ -64,11 +70,15 @@ async def _run(arguments: argparse.Namespace) -> int:
         try:
             cluster = await stack.enter_async_context(connect_as_asked(arguments))
         except ClusterError as error:  # the saved managers may be at their old addresses
-            if vars(arguments).keys() & {"docker_host", "docker_context"}:
+            if isinstance(error, InvalidArgument | NotFound) or _names_host(arguments):
                 raise
             hosts = await stack.enter_async_context(open_hosts(arguments.hosts))
             return await _repair(await _manager_among(hosts, stack, error), arguments, hosts)
         return await _repair(cluster, arguments)
+
+
+def _names_host(arguments: argparse.Namespace) -> bool:
+    return bool(vars(arguments).keys() & {"docker_host", "docker_context"})
 
 
 async def _manager_among(

@@ -17,9 +17,9 @@ from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, update_
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.cli.cluster.nodes import Node, inspect_node, set_labels
 from shoal.cli.cluster.progress import HostProgress
+from shoal.cli.cluster.role_changes import change_role
 from shoal.cli.node.labels import listed_labels
 from shoal.cli.node.removal import forget_node
-from shoal.cli.node.roles import change_role
 from shoal.common.error_text import printable
 from shoal.model import plugins
 from shoal.model.api.shoal_routes import NODE_REMOVE

@@ -2,7 +2,6 @@
 
 import argparse
 import os
-import sys
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
@@ -11,13 +10,11 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect, run_with_client
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.host_info import swarm_state
-from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, update_cluster
-from shoal.cli.cluster.layout import even_managers_warning
-from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes, set_role, wait_for_role
+from shoal.cli.client.saved_clusters import SavedClusters
+from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
+from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.subcommands import Subcommands
 from shoal.model.errors import FailedPrecondition
-
-_FAULT_TOLERANT = 3
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -59,33 +56,6 @@ async def remaining_manager(client: Client, leaving: Sequence[Node]) -> AsyncIte
         )
     async with connect_to_manager(saved, connect, avoid=ids) as other:
         yield other
-
-
-async def change_role(cluster: Client, node: Node, role: str) -> None:
-    """Change a node's role, also in the saved cluster, and wait for the effect."""
-
-    def save(saved: SavedCluster) -> None:
-        if entry := saved.node(node.id):
-            entry.is_manager = role == "manager"
-
-    cluster_id = (await swarm_state(cluster)).cluster.key
-    await set_role(cluster, node.id, role)
-    update_cluster(cluster_id, save)
-    await wait_for_role(cluster, node.id, must_be_ready=role == "manager")
-
-
-async def advise_on_managers(cluster: Client) -> None:
-    """Warn of an even number of managers, and of a single one that could have company."""
-    nodes = await list_nodes(cluster)
-    managers = sum(node.is_manager for node in nodes)
-    if warning := even_managers_warning(managers):
-        print(warning, file=sys.stderr)
-    elif managers == 1 and len(nodes) >= _FAULT_TOLERANT:
-        print(
-            "The cluster has one manager. To survive its loss, promote two nodes with `shoal"
-            " node promote`.",
-            file=sys.stderr,
-        )
 
 
 async def _promote(client: Client, arguments: argparse.Namespace) -> int:

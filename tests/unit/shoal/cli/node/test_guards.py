@@ -19,6 +19,7 @@ from shoal.cli.node import removal, repair
 from shoal.model.api import docker_routes
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import FailedPrecondition
+from shoal.model.mesh import MeshPeer, MeshTopology
 from tests.unit.manager.api.manager_api import manager_api
 
 
@@ -90,3 +91,12 @@ async def test_repair_does_not_take_the_peers_from_a_worker() -> None:
     async with host_in({"NodeID": "n", "LocalNodeState": "active"}) as client:
         with pytest.raises(FailedPrecondition, match="ssh://a is not a manager"):
             await repair._repair(client, node_command("repair", "b"))
+
+
+def test_repair_without_a_quorum_changes_only_the_named_peers() -> None:
+    one = MeshPeer(address="10.63.0.1", public_key="a", given_endpoints=("192.0.2.1:51822",))
+    other = MeshPeer(address="10.63.0.2", public_key="b")
+    moved = repair.with_endpoints(one, ("home.example.com",), "192.0.2.51")
+    assert moved.given_endpoints == ("home.example.com:51822", "192.0.2.51:51822")
+    known = MeshTopology(subnet="10.63.0.0/22", peers=(one, other))
+    assert repair.with_peers(known, [moved]).peers == (moved, other)
