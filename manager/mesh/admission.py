@@ -22,7 +22,7 @@ from shoal.model.validate.mesh import check_routes
 
 NO_MESH = (
     "this cluster has no mesh, because it was created with `docker swarm init`: add hosts with"
-    " the command that `docker swarm join-token worker` prints"
+    " `shoal node add USER@HOST`, or the command that `docker swarm join-token worker` prints"
 )
 
 

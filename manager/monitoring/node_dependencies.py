@@ -45,9 +45,7 @@ def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
         )
         return
     can_promote = len(nodes) >= _FEWEST_THAT_OUTVOTE_A_LOSS > quorum_of(view).managers
-    command = (
-        "docker node promote NODE" if can_promote else "shoal node add --manager USER@HOST"
-    )
+    command = "shoal node promote NODE" if can_promote else "shoal node add --manager USER@HOST"
     fix = _managers_fix(view)
     for node in _needed_managers(view):
         yield NodeDependency(

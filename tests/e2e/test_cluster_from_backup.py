@@ -98,7 +98,7 @@ def test_create_from_backups_brings_apps_back_beside_the_old_cluster(tmp_path, m
 
         done = laptop.run("shoal", *create, "--take-over", "m2", "m3")
         assert done.returncode == 1
-        assert "docker node update --label-add disk=ssd NODE" in done.stdout
+        assert "shoal node label NODE disk=ssd" in done.stdout
         assert "has not taken over" in done.stdout
         assert not hosts.docker("m2", "ps", "-aq", "--filter", "name=shop_db")
 

@@ -213,8 +213,7 @@ def _about_hosts(view: View, record: Recreation) -> Iterator[str]:
     for name, labels in sorted(record.labels.items()):
         if not (unset := [pair for pair in labels.items() if pair not in present]):
             continue
-        flags = [word for pair in unset for word in ("--label-add", "=".join(pair))]
-        command = join(("docker", "node", "update", *flags, "NODE"))
+        command = join(("shoal", "node", "label", "NODE", *map("=".join, unset)))
         yield f"No node is named {name}, so none has its labels. To set them: `{command}`."
     for service in view.services():
         yield from _about_ports(view, service)

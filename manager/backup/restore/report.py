@@ -37,7 +37,7 @@ def notes(
     returning = {node.id: name_of(node) for node in view.nodes() if is_returning(node)}
     lists: dict[str, Iterable[str]] = {
         "managers that discard their store and join this one": returning.values(),
-        "former managers, workers now (`docker node promote` or `docker node rm`)": (
+        "former managers, workers now (`shoal node promote` or `shoal node rm`)": (
             name_of(node) for node in others if node.manager and node.id not in returning
         ),
         "may not know this host's key; run `shoal node repair USER@HOST` if they still run": (

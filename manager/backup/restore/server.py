@@ -58,7 +58,7 @@ async def restore_and_serve(
         await wait_until(memory, all_follow, _FOLLOW_SECONDS)
         await wait_until(memory, lambda: not absent(), _RETURN_SECONDS)
         late = (
-            f"{name_of(node)} is not a manager yet: see `docker node ls`" for node in absent()
+            f"{name_of(node)} is not a manager yet: see `shoal node ls`" for node in absent()
         )
         return call.json(replace(result.report, notes=(*result.report.notes, *late)))
 

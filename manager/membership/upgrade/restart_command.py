@@ -68,8 +68,8 @@ async def _restart_in_turn(config: HostConfig) -> None:
             await stack.enter_async_context(turn.taken())
         except Unavailable as error:
             raise Unavailable(
-                f"not restarted: {error}. Try again when `docker node ls` shows all managers"
-                " as reachable, or run `shoal restart --now`"
+                f"not restarted: {error}. Try again when `shoal node ls` shows all managers"
+                " as ready, or run `shoal restart --now`"
             ) from error
         await asyncio.to_thread(_restart, config)
         await (turn.wait_for_member() if is_locked(config) else turn.wait_for_host())

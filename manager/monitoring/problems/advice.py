@@ -26,9 +26,7 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.resources import reservations_of
 from shoal.model.states import NodeState, UpdateState
 
-ADD_HOST = Action(
-    label="Add a node", command="docker swarm join-token worker", link="/hosts?add=1"
-)
+ADD_HOST = Action(label="Add a node", command="shoal node add USER@HOST", link="/hosts?add=1")
 _RECENT_SECONDS = 3600
 _MIB, _CENTI_CPU = 1 << 20, 10**7
 _LEAST_MIB = 6
@@ -167,7 +165,7 @@ def _activations(view: View, service: Service, task: Task | None) -> Iterator[Ac
             path = NODE_SET_AVAILABILITY.path(id=node.id)
             yield Action(
                 label=f"Activate {name_of(node)}",
-                command=f"docker node update --availability active {quote(name_of(node))}",
+                command=f"shoal node activate {quote(name_of(node))}",
                 request=Request(path=path, body={"Availability": "active"}),
             )
             return

@@ -14,6 +14,7 @@ from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.quorum import RECOVER_COMMAND
 from shoal.model.api.shoal_routes import BACKUP_RUN, CERTIFICATE_REMOVE, CERTIFICATE_RETRY
 from shoal.model.backup import BackupSchedule
 from shoal.model.ids import NodeID
@@ -27,7 +28,10 @@ def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
     if not facts.quorum:
         yield _lost_quorum(view, facts)
     elif quorum.managers == quorum.reachable == 2:
-        promote = "docker node promote HOST"
+        has_worker = any(n.manager is None and not is_lost(n) for n in view.nodes())
+        promote = (
+            "shoal node promote NODE" if has_worker else "shoal node add --manager USER@HOST"
+        )
         yield Problem(
             id="managers",
             kind=ProblemKind.QUORUM_AT_RISK,
@@ -44,8 +48,8 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
     lost = [n for n in view.nodes() if n.manager and (n.id in facts.silent or is_lost(n))]
     names = sorted(map(name_of, lost))
     anew = Action(
-        label="If they are permanently lost, continue with this manager alone",
-        command="docker swarm init --force-new-cluster",
+        label="If they are permanently lost, continue with the managers that are left",
+        command=RECOVER_COMMAND,
     )
     check = Action(label="Check each manager", command="shoal doctor")
     return Problem(

@@ -59,10 +59,13 @@ def lost_host(
             outlook = node.message.capitalize()
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
     own = Severity.WARNING if is_planned else Severity.ERROR
-    demote = f"docker node demote {quote(name)} && " if risk else ""
+    anew = Action(
+        label="If it is lost for good, replace it",
+        command=f"shoal node add --replace {quote(name)} USER@HOST",
+    )
     remove = Action(
         label="Remove the node",
-        command=f"{demote}docker node rm --force {quote(name)}",
+        command=f"shoal node rm {quote(name)}",
         request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
     )
@@ -80,7 +83,12 @@ def lost_host(
         since=node.lost_since or node.down_since,
         services=tuple(trouble.name for trouble in troubles),
         hosts=(name,),
-        actions=(*(() if node.left else (bring_back(view, node),)), *restores, remove),
+        actions=(
+            *(() if node.left else (bring_back(view, node),)),
+            *restores,
+            *((anew,) if node.state is NodeState.DOWN and not node.left else ()),
+            remove,
+        ),
     )
 
 

@@ -79,7 +79,7 @@ def _problem(view: View, node: Node, peers: Sequence[str], *, is_silent: bool) -
             ),
             Action(
                 label="Until then, move its tasks away; those with local volumes stop",
-                command=f"docker node update --availability drain {quote(name)}",
+                command=f"shoal node drain {quote(name)}",
             ),
         ),
     )

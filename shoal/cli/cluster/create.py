@@ -6,6 +6,7 @@ node IDs, a repeated command tells its own nodes from those of another cluster.
 
 import argparse
 import os
+import shlex
 from collections.abc import Sequence
 from functools import partial
 from itertools import chain
@@ -26,6 +27,7 @@ from shoal.cli.cluster.recovery import Recovery
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
 from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import counted
 from shoal.model.validate.mesh import usable_addresses
@@ -115,6 +117,8 @@ class _Creation:
                 f"{self._nodes[0].name} is already a node of the cluster {self._earlier.name}:"
                 " leave out --name to continue with it"
             )
+        for cluster in saved.clusters if self._earlier is None else ():
+            _refuse_rebuild(cluster, recruits, is_named=cluster is saved.find(name or ""))
         self._name = (
             self._earlier.name
             if self._earlier
@@ -237,6 +241,30 @@ class _Creation:
 def _probed(recruit: Recruit) -> Probed:
     endpoints = *recruit.options.given_endpoints, *usable_addresses(recruit.facts.addresses)
     return Probed(recruit.host, recruit.options.port, endpoints)
+
+
+def _refuse_rebuild(
+    cluster: SavedCluster, recruits: Sequence[Recruit], *, is_named: bool
+) -> None:
+    """Say how to add hosts, if the command that made a cluster is repeated with new ones."""
+    members = [recruit.name for recruit in recruits if _is_node_of(cluster, recruit)]
+    commands, is_reinstalled = [], False
+    for recruit in (recruit for recruit in recruits if not recruit.is_node):
+        url, hostname = recruit.host.endpoint.url, recruit.facts.hostname
+        old = next((n for n in cluster.nodes if url == n.url or hostname == n.name), None)
+        flags = ("--replace", old.name or old.node_id) if old else ()
+        commands.append(
+            shlex.join(
+                ("shoal", "node", "add", "--cluster", cluster.name, *flags, recruit.name)
+            )
+        )
+        is_reinstalled |= old is not None
+    if members and commands and (is_named or is_reinstalled):
+        problem = (
+            f"the cluster {cluster.name} exists, and still has {', '.join(members)}. No host"
+            " was changed. To add the others, in the place of any node that they were:"
+        )
+        raise FailedPrecondition("\n  ".join([problem, *map(printable, commands)]))
 
 
 def _is_resumed(cluster: SavedCluster, recruits: Sequence[Recruit]) -> bool:

@@ -29,12 +29,9 @@ async def await_traefik(cluster: Cluster, status: IngressStatus) -> IngressStatu
     lines = [f"  {host.name}: {host.message or host.state}" for host in failed or status.hosts]
     advice = f"See `docker service logs {PROXY_SERVICE}`, and --traefik for another source"
     if not failed:
-        change = (
-            f"--label-add {shlex.quote(status.spec.node_label)}"
-            if status.spec.node_label
-            else "--availability active"
-        )
-        advice = f"Run `docker node update {change} NODE`"
+        label = shlex.quote(status.spec.node_label)
+        change = f"label NODE {label}" if status.spec.node_label else "activate NODE"
+        advice = f"Run `shoal node {change}`"
     raise FailedPrecondition(
         "\n".join(("the ingress is on, but Traefik failed to start:", *lines, advice))
     )

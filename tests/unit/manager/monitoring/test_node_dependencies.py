@@ -110,7 +110,7 @@ async def test_task_on_a_manager_that_the_quorum_needs_is_not_replaced(shop):
     await shop.deploy(app(web=service(), api=service(deploy={"replicas": 2})))
     (node,) = hosts(shop, "web")
     assert [(d.node, d.fix) for d in cluster_dependencies(shop.memory)] == [
-        (name, "run three managers, with `docker node promote NODE`") for name in ("m1", "m2")
+        (name, "run three managers, with `shoal node promote NODE`") for name in ("m1", "m2")
     ]
     found = AppDependencies(shop.memory).of(APP)
     assert [(d.node, d.services, d.fix) for d in found] == [
