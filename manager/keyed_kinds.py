@@ -52,6 +52,7 @@ from shoal.model.ingress.certificates import (
     CertificateRenewal,
     IngressCA,
 )
+from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
@@ -214,6 +215,7 @@ KINDS = (
     Kind(AcmeAccount, Owner.CLUSTER, Lifetime.CUSTOM),  # <digest of the directory's URL>
     Kind(ClusterPlugin, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
     Kind(IngressCA, Owner.CLUSTER, Lifetime.CUSTOM),  # root
+    Kind(FloatingIP, Owner.CLUSTER, Lifetime.CUSTOM),  # settings
     Kind(MeshSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(MeshMember, Owner.CLUSTER, Lifetime.CUSTOM),  # <mesh address>
 )

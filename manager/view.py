@@ -16,6 +16,9 @@ from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
+from shoal.model.ingress.floating_ip import FloatingIP
+from shoal.model.ingress.settings import SETTINGS
+from shoal.model.ingress.traefik_source import PROXY_SERVICE, is_proxy
 from shoal.model.mesh import MESH_SETTINGS, MeshSettings
 from shoal.model.objects import (
     Cluster,
@@ -199,6 +202,15 @@ def public_addresses_of(view: View, node: Node) -> tuple[str, ...]:
     if record := view.keyed(NodeAddresses, node.id):
         return record.public
     return (node.addr,) if node.addr and not has_mesh(view) else ()
+
+
+def floating_ip_of(view: View) -> str | None:
+    """Return the floating IP; None without one, while the ingress is off, or while paused."""
+    record, proxy = view.keyed(FloatingIP, SETTINGS), view.service_named(PROXY_SERVICE)
+    if record is None or proxy is None or awaits_take_over(view):
+        return None
+    is_on = is_proxy(proxy.spec.name, proxy.spec.task_template.container_spec)
+    return record.address if is_on else None
 
 
 def contact_address_of(view: View, node: Node) -> str:
