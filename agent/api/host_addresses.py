@@ -5,7 +5,7 @@ from ipaddress import ip_address
 
 from aiohttp import web
 
-from shoal.common.cluster.host_addresses import is_own_address
+from shoal.common.cluster.host_addresses import is_floating_ip, is_own_address
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -29,6 +29,8 @@ class HostAddressHandlers:
 
 def address_state(address: str) -> AddressState:
     """Return the state of an IP address on this host; no packet is sent."""
+    if is_floating_ip(address):  # a task must not be tied to the present holder
+        return AddressState.MISSING
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     try:
         with socket.socket(family, socket.SOCK_DGRAM) as probe:

@@ -9,7 +9,7 @@ running.
 import asyncio
 import math
 import ssl
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from pathlib import Path
 
 import structlog
@@ -18,15 +18,15 @@ from msgspec.structs import replace
 from agent.disk.secrets_and_configs import SecretsAndConfigs
 from agent.engine.connection_draining import wait_for_connections
 from agent.engine.controller import EngineController, EngineControllers
-from agent.images.new_image import Draft, ImageMaker
-from agent.ingress.host_mounts import library_mounts, read_only_bind
+from agent.images.new_image import ImageMaker
+from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
 from agent.ingress.program import find_program
 from agent.ingress.proxy import MOUNTED, USER, Proxy
 from agent.ingress.reload_timer import STUCK_SECONDS
 from agent.ingress.traefik_config import DIRECTORY, flags_with
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from shoal.model.assignment import AssignedTask
-from shoal.model.container import ContainerConfig, Mount
+from shoal.model.container import Mount
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.traefik_source import OLDEST_VERSION, PROXY_SERVICE, SOURCE_LABEL
 
@@ -79,9 +79,8 @@ class ProxyController:
             read_only_bind(program, _PROGRAM),
             *await asyncio.to_thread(_host_files),
         )
-        spec = replace(
-            spec, image=await self._empty_image(), command=(_PROGRAM,), mounts=mounts
-        )
+        image = await empty_image(self._images, PROXY_SERVICE)
+        spec = replace(spec, image=image, command=(_PROGRAM,), mounts=mounts)
         # No trust policy applies: the image has no content.
         await self._controllers.make(replace(self._task, container=spec)).create()
 
@@ -99,25 +98,12 @@ class ProxyController:
 
         return await asyncio.to_thread(make)
 
-    async def _empty_image(self) -> str:
-        async def no_files() -> AsyncIterator[bytes]:
-            yield b""
-
-        draft = Draft(
-            config=ContainerConfig(),
-            tag=f"localhost/{PROXY_SERVICE}:empty",
-            platform=self._images.platform(""),
-            created="1970-01-01T00:00:00Z",  # fixed, for a stable image ID
-        )
-        await self._images.make(draft, no_files())
-        return draft.tag
-
     async def start(self) -> None:
         self._require_routes()
         await self._make_directory()  # again, because a reboot removes it
         self._proxy.is_starting = True
         await self._engine.start()
-        await self._prioritize()  # afterwards, so that a kernel without CPU weights starts it
+        await prioritize(self._engine, "Traefik")
         try:
             async with asyncio.timeout(START_SECONDS):
                 await self._until(self._is_up_to_date, self._engine.wait)
@@ -132,12 +118,6 @@ class ProxyController:
                 "Traefik {}.{} is too old: install {}.{} or later, or use `shoal ingress on"
                 " --traefik image`".format(*version, *OLDEST_VERSION)
             )
-
-    async def _prioritize(self) -> None:
-        try:
-            await self._engine.set_default_cpu_shares(CPU_SHARES)
-        except (ClusterError, OSError) as error:
-            _log.warning("Traefik runs without CPU priority", reason=str(error))
 
     def _is_up_to_date(self) -> bool:
         return self._proxy.is_ready and not self._proxy.is_behind
@@ -200,6 +180,14 @@ class ProxyController:
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from errors
         return None if work.cancelled() else work.result()
+
+
+async def prioritize(engine: EngineController, program: str) -> None:
+    """Give a container `CPU_SHARES` once it runs, so a kernel without CPU weights starts it."""
+    try:
+        await engine.set_default_cpu_shares(CPU_SHARES)
+    except (ClusterError, OSError) as error:
+        _log.warning("container runs without CPU priority", program=program, reason=str(error))
 
 
 def _host_files() -> list[Mount]:

@@ -1,17 +1,13 @@
 """The IP addresses at which other hosts may reach this one from outside the mesh. Blocking."""
 
 import contextlib
-import re
 from ipaddress import ip_address
 
 from agent.network.link_plan import KernelNames
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
-from shoal.common.cluster.host_addresses import CONTAINER_INTERFACES, addresses_by_interface
+from shoal.common.cluster.host_addresses import addresses_by_interface, is_for_containers
 from shoal.common.host.config import HostConfig
-
-_LAN_BRIDGE = re.compile(r"br-(?![0-9a-f]{12}$).*")
-"""Such as `br-lan`, which unlike Docker's `br-ID` leads to other machines."""
 
 
 def own_addresses(config: HostConfig) -> tuple[str, ...]:
@@ -27,13 +23,9 @@ def own_addresses(config: HostConfig) -> tuple[str, ...]:
     found = {
         ip_address(address)
         for name, addresses in addresses_by_interface().items()
-        if name not in ours and not _is_for_containers(name)
+        if name not in ours and not is_for_containers(name)
         for address in addresses
         if name not in tunnels or ip_address(address).is_global
     }
     usable = (a for a in found if not a.is_link_local and not a.is_loopback)
     return tuple(map(str, sorted(usable, key=lambda address: (address.version, address))))
-
-
-def _is_for_containers(link: str) -> bool:
-    return link.startswith(CONTAINER_INTERFACES) and not _LAN_BRIDGE.fullmatch(link)

@@ -108,6 +108,9 @@ def ingress_nodes(view: View) -> list[Node]:
 def is_chosen(view: View, node: Node) -> bool:
     """Whether the node matches the ingress's node label, if one is set."""
     settings = active_settings(view)
-    if settings is None or not settings.spec.node_label:
-        return True
-    return matches(parse(_label_constraint(settings.spec)), node)
+    return settings is None or has_node_label(node, settings.spec.node_label)
+
+
+def has_node_label(node: Node, label: str) -> bool:
+    """Whether the node matches a value of `--node-label`, which may be empty."""
+    return not label or matches(parse(_label_constraint(IngressSpec(node_label=label))), node)

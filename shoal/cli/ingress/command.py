@@ -7,6 +7,7 @@ import msgspec
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.ingress import floating_ip
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
 from shoal.cli.ingress.proxies import add_proxy_arguments, print_proxies, with_proxies
 from shoal.cli.ingress.upgrade import print_upgrade_hint, upgrade_traefik
@@ -14,6 +15,7 @@ from shoal.cli.tables import print_table
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.model.api.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
+from shoal.model.errors import Unavailable
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import AUTO
 
@@ -41,6 +43,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     for flag, metavar, text in _TEXT_FLAGS:
         on.add_argument(flag, metavar=metavar, type=str.strip, help=text)
+    on.add_argument(
+        "--floating-ip",
+        metavar="ADDRESS",
+        type=str.strip,
+        help="a free IPv4 address of the nodes' LAN, which moves to another node if one fails",
+    )
     on.add_argument("--acme-ca", metavar="FILE", help="trust this CA for --acme-directory")
     on.add_argument(
         "--traefik-arg",
@@ -76,16 +84,29 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if file := given.get("acme_ca"):
         given["acme_ca"] = read_pem_files([file])
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    if address := getattr(arguments, "floating_ip", None):
+        label = given.get("node_label", before.spec.node_label)
+        await floating_ip.check_floating_ip(client, address, label)
+    elif address is not None:
+        await floating_ip.set_floating_ip(client, "")
     cluster = RemoteCluster(client)
     spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
     status = await switch_on(cluster, spec)
+    if address:
+        await floating_ip.set_floating_ip(client, address)
+    is_new = bool(address) or not before.on
+    floating = await (floating_ip.await_holder if is_new else floating_ip.floating_status)(
+        client
+    )
     _print(await await_address_checks(cluster, status))
+    floating_ip.print_floating_ip(floating)
     return 0
 
 
 async def _off(client: Client, _: argparse.Namespace) -> int:
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
     _print(await client.call("DELETE", INGRESS_DISABLE.path(), IngressStatus))
+    floating_ip.print_floating_ip(await floating_ip.floating_status(client))
     if before.routes:
         print("These routes are now offline; run `shoal ingress on` to restore them:\n")
         print_table(("ROUTE", "SERVICE"), [(r.url, r.service) for r in before.routes])
@@ -93,11 +114,19 @@ async def _off(client: Client, _: argparse.Namespace) -> int:
 
 
 async def _status(client: Client, arguments: argparse.Namespace) -> int:
-    status = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    floating = await floating_ip.floating_status(client)
+    try:
+        status = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    except Unavailable:
+        if not arguments.json:  # the holder is known without a quorum
+            floating_ip.print_floating_ip(floating)
+        raise
     if arguments.json:
-        print(msgspec.json.encode(status).decode())
+        fields = {**msgspec.to_builtins(status), "FloatingIPStatus": floating}
+        print(msgspec.json.encode(fields).decode())
     else:
         _print(status)
+        floating_ip.print_floating_ip(floating)
     return 0
 
 

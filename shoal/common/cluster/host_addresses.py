@@ -1,6 +1,8 @@
 """The IP addresses that this host has now, and on which network interfaces."""
 
+import array
 import fcntl
+import re
 import socket
 import struct
 import subprocess
@@ -13,6 +15,12 @@ from shoal.common.cluster.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.model.errors import InvalidArgument
 
 CONTAINER_INTERFACES = ("docker", "br-", "veth", "virbr", "podman", "cni", "lxc")
+_LAN_BRIDGE = re.compile(r"br-(?![0-9a-f]{12}$).*")
+"""Such as `br-lan`, which unlike Docker's `br-ID` leads to other machines."""
+FLOATING_SUFFIX = ":shoal"
+"""Ends the kernel's label of the floating IP, which never counts as the host's own address."""
+_SIOCGIFCONF = 0x8912
+_IFCONF, _IFREQ_BYTES = struct.Struct("iP"), struct.calcsize("16sLLHBBB0L")
 
 
 class Interface(msgspec.Struct, frozen=True):
@@ -20,6 +28,31 @@ class Interface(msgspec.Struct, frozen=True):
 
     name: str
     addresses: tuple[str, ...]
+
+
+def is_for_containers(link: str) -> bool:
+    return link.startswith(CONTAINER_INTERFACES) and not _LAN_BRIDGE.fullmatch(link)
+
+
+def labelled_addresses() -> list[tuple[str, str]]:
+    """Return all IPv4 addresses, each after its label: by default the interface's name."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        needed, _ = _IFCONF.unpack(fcntl.ioctl(probe, _SIOCGIFCONF, _IFCONF.pack(0, 0)))
+        buffer = array.array("B", bytes(needed + 8 * _IFREQ_BYTES))
+        request = _IFCONF.pack(len(buffer), buffer.buffer_info()[0])
+        length, _ = _IFCONF.unpack(fcntl.ioctl(probe, _SIOCGIFCONF, request))
+    entries = (buffer[at : at + 24].tobytes() for at in range(0, length, _IFREQ_BYTES))
+    return [
+        (entry[:16].partition(b"\0")[0].decode(errors="replace"), socket.inet_ntoa(entry[20:]))
+        for entry in entries
+    ]
+
+
+def is_floating_ip(address: str) -> bool:
+    """Whether this host holds the address as the cluster's floating IP."""
+    return any(
+        ip == address and label.endswith(FLOATING_SUFFIX) for label, ip in labelled_addresses()
+    )
 
 
 def is_own_address(address: str) -> bool:
@@ -31,7 +64,7 @@ def is_own_address(address: str) -> bool:
             probe.connect((address, 9))  # with ip_nonlocal_bind, any address can be bound
     except OSError:
         return False
-    return not ip_address(address).is_multicast
+    return not ip_address(address).is_multicast and not is_floating_ip(address)
 
 
 def only_address(found: Sequence[Interface]) -> str:
@@ -81,6 +114,7 @@ def _parse_addresses(listed: bytes) -> Mapping[str, tuple[str, ...]]:
             info["local"]
             for info in link["addr_info"]
             if "local" in info and not info.get("deprecated") and not info.get("temporary")
+            if not info.get("label", "").endswith(FLOATING_SUFFIX)
         )
         for link in msgspec.json.decode(listed or b"[]")
         if link.get("ifname")

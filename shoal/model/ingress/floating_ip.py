@@ -1,6 +1,28 @@
 """The floating IP: one IP address on a LAN, which keepalived moves between the nodes. Pure."""
 
+from collections.abc import Mapping
+from enum import StrEnum
+from ipaddress import IPv6Address, ip_address
+
+import msgspec
+
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.json_names import FullJSON
 from shoal.model.objects import KeyedObject
+from shoal.model.public_addresses import is_private
+from shoal.model.spec.task import ContainerSpec
+
+FLOATING_SERVICE = "shoal-floating-ip"
+ADDRESS_LABEL = "io.shoal.floating-ip"
+"""Has the floating IP, on keepalived's containers and on the nodes that can hold it."""
+LAN_LABEL = "io.shoal.floating-ip.lan"
+"""A node's own IP address in the subnet of the floating IP."""
+FLOATING_LABELS = (ADDRESS_LABEL, LAN_LABEL)
+PLAN_ID = "floating-ip/plan"
+INSTALL_COMMAND = "sudo apt-get install --no-install-recommends keepalived"
+REMOVE_COMMAND = "shoal ingress on --floating-ip ''"
+SETTLE_SECONDS = 10.0
+"""How long no holder, or two of them, are part of a move rather than a problem."""
 
 
 class FloatingIP(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -12,3 +34,145 @@ class FloatingIP(KeyedObject, frozen=True, kw_only=True, gc=False):
     table = "floating-ip"
 
     address: str
+
+
+class Candidate(msgspec.Struct, frozen=True):
+    """A node that can hold the address. It sends VRRP from `vrrp_address`."""
+
+    lan_address: str
+    vrrp_address: str
+
+
+class FloatingPlan(msgspec.Struct, frozen=True, kw_only=True):
+    """The content of the secret `PLAN_ID`, for one node.
+
+    Attributes:
+        address: empty if the cluster wants none.
+        candidates: in the same order for all nodes; the first is the first choice.
+        own: this node's index in them; None if it is no candidate any more.
+        is_leaving: the node is shutting down.
+        may_keep: a stopping task goes on until another node has taken the address.
+    """
+
+    address: str = ""
+    candidates: tuple[Candidate, ...] = ()
+    own: int | None = None
+    is_leaving: bool = False
+    may_keep: bool = False
+
+
+class Role(StrEnum):
+    """What a node's keepalived does."""
+
+    HOLDER = "holder"
+    STANDBY = "standby"
+    WAITING = "waiting"
+    """Must not take the address yet."""
+    NONE = "none"
+    """Does not run."""
+    UNKNOWN = "unknown"
+    """The node does not respond."""
+
+
+class FloatingReport(FullJSON, frozen=True, kw_only=True):
+    """What an agent knows about an IP address.
+
+    Attributes:
+        lan: this host's address, with the prefix length, in the subnet that contains it.
+        networks: all subnets in which this host could hold an address.
+        is_own: an interface has the address, and not from Shoal's keepalived.
+        answered_by: the MAC address that has answered an ARP probe, if one was asked for.
+        seconds: since `role` or `hears_holder` has changed.
+        is_apart: it hears the holder, but its LAN does not have the address.
+        note: why this host waits, or would rather not hold the address.
+    """
+
+    lan: str = ""
+    networks: tuple[str, ...] = ()
+    has_keepalived: bool = False
+    is_own: bool = False
+    answered_by: str = ""
+    role: str = Role.NONE
+    hears_holder: bool = False
+    is_apart: bool = False
+    seconds: float = 0.0
+    note: str = ""
+
+
+class FloatingIPRequest(FullJSON, frozen=True, kw_only=True):
+    """Sets the floating IP. `node_label` is that of the ingress, if it is about to change."""
+
+    address: str
+    node_label: str | None = None
+
+
+class FloatingNode(FullJSON, frozen=True, kw_only=True):
+    """A node's part in the floating IP; see `FloatingReport`."""
+
+    name: str
+    role: str
+    note: str = ""
+    is_starting: bool = False
+    is_apart: bool = False
+    hears_holder: bool = False
+    seconds: float = 0.0
+
+
+class FloatingIPStatus(FullJSON, frozen=True, kw_only=True):
+    """The floating IP, as the nodes report it now.
+
+    Attributes:
+        address: empty if none is set.
+        is_active: false while the ingress is off, or `is_paused` until a take-over.
+        holders: names of nodes; exactly one, unless something is wrong.
+    """
+
+    address: str = ""
+    is_active: bool = False
+    is_paused: bool = False
+    holders: tuple[str, ...] = ()
+    nodes: tuple[FloatingNode, ...] = ()
+
+
+def address_of_task(service: str, container: ContainerSpec | None) -> str:
+    """Return the floating IP of keepalived's service; "" for any other service."""
+    is_named = service == FLOATING_SERVICE
+    return container.labels.get(ADDRESS_LABEL, "") if is_named and container else ""
+
+
+def without_floating_labels(labels: Mapping[str, str]) -> dict[str, str]:
+    """Return a node's labels, except those that the leader maintains."""
+    return {key: value for key, value in labels.items() if key not in FLOATING_LABELS}
+
+
+def floating_advice(address: str, verb: str) -> str:
+    """Return what the DNS needs for visitors to use the floating IP."""
+    advice = f"{verb} DNS A records for the floating IP {address}."
+    if is_private(address):
+        advice += (
+            " For visitors from the internet, let the router forward ports 80 and 443 to it."
+        )
+    return advice
+
+
+def check_floating_address(text: str) -> None:
+    """Raise `InvalidArgument` unless this is an IPv4 address that a machine can have."""
+    try:
+        address = ip_address(text)
+    except ValueError:
+        raise InvalidArgument(
+            f"--floating-ip {text[:60]!r}: give a free IPv4 address of the nodes' LAN, without"
+            " a prefix length, such as 192.168.1.50"
+        ) from None
+    if isinstance(address, IPv6Address):
+        raise InvalidArgument(
+            f"--floating-ip {text[:60]!r}: IPv6 is not supported. Give a free IPv4 address of"
+            " the nodes' LAN; for IPv6, create an AAAA record for each node"
+        )
+    if any(
+        (address.is_loopback, address.is_multicast, address.is_reserved, address.is_unspecified)
+    ):
+        raise InvalidArgument(
+            f"--floating-ip {text}: no machine on a LAN can have this address. Give a free one"
+            " of the nodes' LAN, such as 192.168.1.50"
+        )

@@ -1,0 +1,1 @@
+"""Runs keepalived for the floating IP; see docs/design/floating-ip.md."""

@@ -1,0 +1,104 @@
+"""The files of this host's keepalived. They outlive the agent, but not a reboot. Blocking."""
+
+import contextlib
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from agent.floating_ip import election, handover
+from agent.floating_ip.lan import (
+    has_carrier,
+    lan_of,
+    lans,
+    remove_floating_ips,
+    who_has,
+)
+from agent.network.link_plan import KernelNames
+from shoal.common.clock import monotonic
+from shoal.common.cluster.host_addresses import is_floating_ip, labelled_addresses
+from shoal.common.host.keepalived import STATE_FILE, files_directory, find_keepalived
+from shoal.common.linux.synced_files import replace_file
+from shoal.model.ingress.floating_ip import FloatingPlan, FloatingReport, Role
+
+
+class State(msgspec.Struct, frozen=True, kw_only=True):
+    """What a restarted agent continues with. The times are monotonic."""
+
+    task: str
+    plan: FloatingPlan
+    role: Role = Role.WAITING
+    role_since: float
+    hears_holder: bool = False
+    is_apart: bool = False
+    changed_at: float
+    note: str = ""
+
+
+class FloatingHost:
+    """This host's side of the floating IP, for at most one keepalived at a time."""
+
+    def __init__(self, run: Path, prefix: str) -> None:
+        self.directory = files_directory(run)
+        self.names = KernelNames(prefix)
+
+    def load(self) -> State | None:
+        try:
+            return msgspec.json.decode((self.directory / STATE_FILE).read_bytes(), type=State)
+        except FileNotFoundError:
+            return None
+
+    def save(self, state: State) -> None:
+        self.write(STATE_FILE, msgspec.json.encode(state).decode())
+
+    def write(self, name: str, content: str) -> bool:
+        """Replace a file; return whether it has changed."""
+        file = self.directory / name
+        with contextlib.suppress(FileNotFoundError):
+            if file.read_text() == content:
+                return False
+        self.directory.mkdir(exist_ok=True)
+        replace_file(file, content.encode(), 0o644, sync="none")
+        return True
+
+    def withdraw(self) -> None:
+        """Take a running keepalived out of the election, until a `Keeper` follows it again."""
+        if (state := self.load()) is not None:
+            self.write(election.PRIORITY_FILE, election.priority_file(0))
+            self.save(replace(state, role=Role.WAITING))
+
+    def clean_up(self) -> None:
+        """Remove the address, the rules and the state of a keepalived that has ended."""
+        remove_floating_ips()
+        if (self.directory / STATE_FILE).exists():
+            handover.apply(handover.removal(self.names))
+            (self.directory / STATE_FILE).unlink()
+
+    def report(self, address: str, *, probe: bool) -> FloatingReport:
+        """Describe an address; with `probe`, ask the LAN whether a machine has it."""
+        found, is_held = lans(self.names), is_floating_ip(address)
+        lan = lan_of(address, found)
+        report = FloatingReport(
+            lan=str(lan.own) if lan else "",
+            networks=tuple(dict.fromkeys(str(one.own.network) for one in found)),
+            has_keepalived=find_keepalived() is not None,
+            is_own=not is_held and any(ip == address for _, ip in labelled_addresses()),
+            answered_by=_answer(address, lan.interface) if lan and probe else "",
+            role=Role.HOLDER if is_held else Role.NONE,
+        )
+        if (state := self.load()) is None or state.plan.address != address:
+            return report
+        if is_held != (state.role is Role.HOLDER):  # it has just moved
+            return replace(report, role=Role.HOLDER if is_held else Role.STANDBY)
+        return replace(
+            report,
+            role=state.role,
+            hears_holder=state.hears_holder,
+            is_apart=state.is_apart,
+            seconds=round(monotonic() - state.changed_at, 1),
+            note=state.note,
+        )
+
+
+def _answer(address: str, interface: str) -> str:
+    return who_has(address, interface) if has_carrier(interface) else ""

@@ -1,0 +1,1 @@
+"""The floating IP; see docs/design/floating-ip.md."""

@@ -1,0 +1,96 @@
+"""Judges the nodes' reports about a floating IP. Pure."""
+
+from collections.abc import Mapping
+from ipaddress import IPv4Address, IPv4Interface
+
+from manager.capabilities import has_capability
+from manager.ingress.floating_ip.service import address_of
+from manager.ingress.traefik_service import is_chosen
+from manager.orchestration.orchestrator.slots import creation_order, name_of
+from manager.serving import is_down
+from manager.view import View, awaits_take_over, floating_ip_of
+from shoal.model.capabilities import Capability
+from shoal.model.ids import NodeID
+from shoal.model.ingress.floating_ip import (
+    INSTALL_COMMAND,
+    FloatingIP,
+    FloatingIPStatus,
+    FloatingNode,
+    FloatingReport,
+    Role,
+)
+from shoal.model.ingress.settings import SETTINGS
+from shoal.model.objects import Node
+from shoal.model.states import Availability
+
+
+def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> FloatingIPStatus:
+    if (record := view.keyed(FloatingIP, SETTINGS)) is None:
+        return FloatingIPStatus()
+    if floating_ip_of(view) is None:
+        return FloatingIPStatus(address=record.address, is_paused=awaits_take_over(view))
+    nodes = tuple(
+        _node(view, node, record.address, reports.get(node.id))
+        for node in sorted(view.nodes(), key=name_of)
+    )
+    holders = tuple(node.name for node in nodes if node.role == Role.HOLDER)
+    return FloatingIPStatus(
+        address=record.address, is_active=True, holders=holders, nodes=nodes
+    )
+
+
+def _node(view: View, node: Node, address: str, report: FloatingReport | None) -> FloatingNode:
+    name = name_of(node)
+    if is_down(node):
+        return FloatingNode(name=name, role=Role.NONE, note="it is down")
+    if not has_capability(view, node, Capability.FLOATING_IP):
+        return FloatingNode(name=name, role=Role.NONE, note="its version of Shoal is too old")
+    if report is None:
+        return FloatingNode(name=name, role=Role.UNKNOWN, note="it does not respond")
+    if report.role == Role.NONE:
+        note = obstacle(view, node, address, report) or _why_no_task(view, node)
+        return FloatingNode(
+            name=name,
+            role=Role.NONE,
+            note=note or "keepalived is starting",
+            is_starting=not note,
+        )
+    is_drained = node.spec.availability == Availability.DRAIN
+    return FloatingNode(
+        name=name,
+        role=report.role,
+        note="it is drained" if is_drained else report.note,
+        is_starting=report.role == Role.WAITING and not report.note,
+        is_apart=report.is_apart,
+        hears_holder=report.hears_holder,
+        seconds=report.seconds,
+    )
+
+
+def obstacle(view: View, node: Node, address: str, report: FloatingReport) -> str:
+    """Return why a node is no candidate for the address; "" if it is one."""
+    if not report.lan:
+        return "it has no interface in that subnet"
+    if report.is_own:
+        return f"{address} is one of its own IP addresses"
+    if part := reserved_part(address, report):
+        return f"{address} is {part}"
+    if not is_chosen(view, node):
+        return "it does not have the label of the ingress"
+    return "" if report.has_keepalived else f"it has no keepalived: run `{INSTALL_COMMAND}`"
+
+
+def reserved_part(address: str, report: FloatingReport) -> str:
+    """Say which reserved address of the node's subnet this is, if any."""
+    network = IPv4Interface(report.lan).network
+    kinds = {network.network_address: "network", network.broadcast_address: "broadcast"}
+    kind = kinds.get(IPv4Address(address))
+    return f"the {kind} address of {network}" if kind else ""
+
+
+def _why_no_task(view: View, node: Node) -> str:
+    if node.spec.availability != Availability.ACTIVE:
+        return f"its availability is {node.spec.availability}"
+    tasks = (task for task in view.tasks_of_node(node.id) if address_of(task.service_spec))
+    errors = [task.status.err for task in sorted(tasks, key=creation_order) if task.status.err]
+    return f"keepalived does not run: {errors[-1]}" if errors else ""

@@ -1,0 +1,106 @@
+"""Problems of the floating IP: no holder, several, or a node that cannot take part."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime, timedelta
+
+from manager.ingress.floating_ip.service import keepalived_service
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.wording import listed, sentences
+from manager.view import View, floating_ip_of, has_mesh
+from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.ingress.floating_ip import (
+    FLOATING_SERVICE,
+    SETTLE_SECONDS,
+    FloatingIPStatus,
+    FloatingNode,
+    Role,
+)
+
+_START = timedelta(seconds=30)
+_NAMED = 5
+_ACTIONS = (
+    Action(label="Show each node's part", command="shoal ingress status"),
+    Action(label="Read keepalived's log", command=f"docker service logs {FLOATING_SERVICE}"),
+)
+
+
+def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
+    status = facts.floating_ip
+    if not status.is_active or status.address != floating_ip_of(view):
+        return
+    settled = [node for node in status.nodes if node.seconds >= SETTLE_SECONDS]
+    holders = [node for node in settled if node.role == Role.HOLDER]
+    waiting = [node for node in settled if node.role == Role.WAITING]
+    if len(holders) > 1:
+        yield _problem(
+            Severity.ERROR,
+            f"{_names(holders)} each hold the floating IP {status.address}",
+            holders,
+            "They do not receive each other's VRRP packets, so open connections may break",
+            _path_advice(view),
+        )
+    elif _has_no_holder(view, status, facts.now):
+        yield _problem(
+            Severity.CRITICAL,
+            f"No node holds the floating IP {status.address}",
+            status.nodes,
+            "Visitors who use it do not reach this cluster",
+            *_notes(status.nodes),
+        )
+    elif apart := [node for node in status.nodes if node.is_apart]:
+        yield _problem(
+            Severity.ERROR,
+            f"The floating IP {status.address} is not on the LAN of {_names(apart)}",
+            apart,
+            "Nodes on different LANs with the same subnet share the address, so it can move to"
+            " where no visitor arrives",
+            "Label the nodes of one LAN, and run `shoal ingress on --node-label KEY=VALUE`",
+        )
+    elif waiting and status.holders:
+        yield _problem(
+            Severity.WARNING,
+            f"{_names(waiting)} cannot stand by for the floating IP {status.address}",
+            waiting,
+            *_notes(waiting),
+            _path_advice(view),
+        )
+
+
+def _has_no_holder(view: View, status: FloatingIPStatus, now: datetime) -> bool:
+    """Keepalived outlives the agent, so a silent node may be the holder."""
+    if status.holders or any(node.hears_holder for node in status.nodes):
+        return False
+    service = keepalived_service(view)
+    if service is not None and abs(now - service.created_at) < _START:
+        return False
+    if listening := [n for n in status.nodes if n.role in (Role.STANDBY, Role.WAITING)]:
+        return all(node.seconds >= SETTLE_SECONDS for node in listening)
+    return all(node.role != Role.UNKNOWN for node in status.nodes)
+
+
+def _path_advice(view: View) -> str:
+    if has_mesh(view):
+        return "Check the mesh between the nodes with `shoal cluster mesh`"
+    return "Check the LAN between the nodes, and that their firewalls accept IP protocol 112"
+
+
+def _names(nodes: Sequence[FloatingNode]) -> str:
+    return listed([node.name for node in nodes])
+
+
+def _notes(nodes: Sequence[FloatingNode]) -> list[str]:
+    return [f"Node {node.name}: {node.note}" for node in nodes if node.note][:_NAMED]
+
+
+def _problem(
+    severity: Severity, title: str, nodes: Sequence[FloatingNode], *reasons: str
+) -> Problem:
+    return Problem(
+        id="floating-ip",
+        kind=ProblemKind.ROUTE,
+        severity=severity,
+        title=title,
+        reason=sentences(*reasons),
+        hosts=tuple(node.name for node in nodes),
+        actions=_ACTIONS,
+    )
