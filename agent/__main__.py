@@ -21,6 +21,7 @@ import structlog
 from agent.api import app, host_usage
 from agent.api.build.routes import Builds
 from agent.api.cluster import ClusterGateway
+from agent.api.floating_ip import FloatingIPHandlers
 from agent.api.listeners.managers_api import ManagersApi
 from agent.api.listeners.read_only_socket import ReadOnlyApi
 from agent.api.listeners.tcp_access import TcpAccess
@@ -37,13 +38,13 @@ from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
-from agent.cluster.machine import MachineDescriber
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
 from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.engine import Engine
 from agent.engine.grace_periods import grace_at_shutdown
+from agent.floating_ip.controller import await_handover
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
@@ -187,6 +188,7 @@ async def _serve(
     router.bind_all(
         RestoreHandlers(membership, commands, engine, config.manager_socket),
         MeshHandlers(mesh, commands),
+        FloatingIPHandlers(nodes.floating),
         QuorumHandlers(membership, gateway),
     )
     router.bind_lazily("replication", partial(_load_peer_handlers, replication))
@@ -210,7 +212,7 @@ async def _serve(
     stack.callback(gateway.stop_waiting)
     return partial(
         _shut_down,
-        nodes.machine,
+        nodes,
         membership,
         partial(_stop_containers, engine, replication, supervisor, running["membership"]),
     )
@@ -319,12 +321,13 @@ def _start_background(
 
 
 async def _shut_down(
-    machine: MachineDescriber, membership: HostCluster, stop: Callable[[], Awaitable[None]]
+    nodes: ClusterAgentFactory, membership: HostCluster, stop: Callable[[], Awaitable[None]]
 ) -> None:
     """Let the managers move this node's tasks, then stop what is left."""
-    machine.is_shutting_down = True
+    nodes.machine.is_shutting_down = True
     if membership.agent is not None and not membership.removed:
         await membership.agent.wait_for_moves()
+        await await_handover(nodes.floating)
     await stop()
 
 

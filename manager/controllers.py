@@ -17,6 +17,7 @@ from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.returning_managers import ReturningManagers
 from manager.ca.root_rotation import RootRotation
+from manager.control import floating_ip
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.disk_reserve import keep_disk_reserve
 from manager.dispatcher import session_balancing
@@ -52,12 +53,14 @@ from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.image_backups import ImageBackup
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
+from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.releases import ClusterFormat
 from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout
+from shoal.model.take_over import PendingTakeOver
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
@@ -368,6 +371,22 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         only_if=reachability.affects_reachability,
         batch_seconds=0.1,
         needed_if=reachability.is_needed,
+    ),
+    Controller(
+        "floating IP",
+        Scope.LEADER,
+        lambda m, c: (
+            floating_ip.FloatingService(
+                m.memory,
+                c.commit,
+                partial(agent_http.get, m.env.agents),
+                m.env.random.ids,
+                m.clock,
+            ).reconcile
+        ),
+        woken_by=(FloatingIP, IngressSettings, PendingTakeOver, Node, Service),
+        batch_seconds=0.1,
+        needed_if=floating_ip.is_needed,
     ),
     Controller(
         "image copies",

@@ -131,6 +131,8 @@ class ClusterAgent:
         """Like `mesh_report`."""
         self.images: NodeImages | None = None
         """Gets images from other hosts."""
+        self.on_denial: Callable[[], None] = lambda: None
+        """Called when the managers deny that this node is a member."""
         self._session: Session | None = None
         self._shutdown = ShutdownWait()
         self._current_manager = ""
@@ -241,6 +243,7 @@ class ClusterAgent:
         except ExceptionGroup as group_error:
             for error in group_error.exceptions:
                 if isinstance(error, PermissionDenied):
+                    self.on_denial()
                     raise PermissionDenied(str(error)) from group_error
             raise
 

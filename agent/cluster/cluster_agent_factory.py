@@ -23,6 +23,8 @@ from agent.disk.state_files import StateFiles
 from agent.engine import task_volumes
 from agent.engine.controller import Credentials, EngineControllers
 from agent.engine.engine import Engine
+from agent.floating_ip.controller import KeepalivedControllers
+from agent.floating_ip.state import FloatingHost
 from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
 from agent.ingress.proxies import Proxies
@@ -63,6 +65,7 @@ class ClusterAgentFactory:
         clock: Clock,
     ) -> None:
         self._files = files
+        self.floating = FloatingHost(config.run, config.host.link_prefix)
         self.replication = HostReplication(config, engine.replicated)
         self.machine = MachineDescriber(config.run)
         self._config = config
@@ -90,14 +93,15 @@ class ClusterAgentFactory:
             lambda: [manager.node_id for manager in agent.state().managers],
         )
         files = in_memory_secrets.dependencies
+        controllers = EngineControllers(
+            self._engine,
+            images,
+            in_memory_secrets.credentials,
+            files,
+            lambda: worker.assignments,
+        )
         proxies = Proxies(
-            EngineControllers(
-                self._engine,
-                images,
-                in_memory_secrets.credentials,
-                files,
-                lambda: worker.assignments,
-            ),
+            controllers,
             ImageMaker(self._images, self._clock),
             files,
             self._network,
@@ -105,7 +109,7 @@ class ClusterAgentFactory:
         )
         worker: Worker = Worker(
             Journal(self._config.state, self._files),
-            proxies,
+            self._with_keepalived(proxies, controllers, lambda: worker),
             in_memory_secrets,
             self._cluster_network(host, current.get().node_id),
             Reports(),
@@ -125,6 +129,7 @@ class ClusterAgentFactory:
         )
         agent.direct = host.direct
         agent.images = images
+        agent.on_denial = self.floating.withdraw
         worker.assign_replication = self.replication.assign
         self.replication.join(host, current, agent.description_changed)
         agent.volumes = self._volumes
@@ -133,6 +138,19 @@ class ClusterAgentFactory:
         self._network.report_changed = agent.description_changed
         self._engine.plugins.changed = agent.description_changed
         return agent
+
+    def _with_keepalived(
+        self, proxies: Proxies, controllers: EngineControllers, worker: Callable[[], Worker]
+    ) -> KeepalivedControllers:
+        return KeepalivedControllers(
+            host=self.floating,
+            others=proxies,
+            controllers=controllers,
+            images=ImageMaker(self._images, self._clock),
+            assignments=lambda: worker().assignments,
+            statuses=lambda: worker().statuses(),
+            is_shutting_down=lambda: self.machine.report().is_shutting_down,
+        )
 
     def _volumes(self) -> HostVolumes:
         return replace(task_volumes.report(self._engine), replication=self.replication.report())

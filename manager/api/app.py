@@ -16,6 +16,7 @@ from manager.api.backups import BackupHandlers
 from manager.api.certificates import CertificateHandlers
 from manager.api.containers import ContainerHandlers
 from manager.api.events import EventHandlers
+from manager.api.floating_ip import FloatingIPHandlers
 from manager.api.ingress import IngressHandlers
 from manager.api.live.state import StateHandlers
 from manager.api.logs import LogHandlers
@@ -56,6 +57,7 @@ def cluster_api(backend: Backend) -> Router:
         ReplicatedVolumeHandlers(backend),
         CertificateHandlers(backend),
         IngressHandlers(backend),
+        FloatingIPHandlers(backend),
         AuditHandlers(backend),
         EventHandlers(backend),
     )

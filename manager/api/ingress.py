@@ -1,10 +1,15 @@
 """`/shoal/v1/ingress`: turns the ingress on and off, and reports its status."""
 
+from functools import partial
+
 from aiohttp import web
 
 from manager.access.app_views import visible_ingress
+from manager.agents import agent_http
 from manager.api.backend import Backend
+from manager.ingress.floating_ip.reports import await_release
 from manager.ingress.status import ingress_status
+from manager.view import floating_ip_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -35,5 +40,10 @@ class IngressHandlers:
 
     @handles(shoal_routes.INGRESS_DISABLE)
     async def turn_off(self, call: Call) -> web.StreamResponse:
-        await (await self._backend.read(call)).ingress.turn_off()
+        operations = await self._backend.read(call)
+        address = floating_ip_of(operations.memory)
+        await operations.ingress.turn_off()
+        if address is not None:
+            ask = partial(agent_http.get, self._backend.agents)
+            await await_release(operations.memory, ask, address)
         return await self.status(call)

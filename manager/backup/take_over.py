@@ -18,6 +18,8 @@ from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names, utc_text
+from shoal.model.ingress.floating_ip import FloatingIP
+from shoal.model.ingress.settings import SETTINGS
 from shoal.model.take_over import (
     PENDING,
     TAKE_OVER_COMMAND,
@@ -64,6 +66,8 @@ def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     jobs = [s.spec.name for s in view.services() if is_periodic(s.spec)]
     beats = [c.name for c in view.all_keyed(AlertChannel) if c.kind == ChannelKind.HEARTBEAT]
     work = [*_named("cron job", jobs), *_named("heartbeat", beats)]
+    if floating := view.keyed(FloatingIP, SETTINGS):
+        work.append(f"the floating IP {floating.address}")
     if place is not None:
         work.insert(0, f"backups to {place.location}" if names_place else "backups")
     return work or ["cron jobs and heartbeats, of which there are none yet"]

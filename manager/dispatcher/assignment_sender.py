@@ -26,6 +26,7 @@ from manager.dispatcher.peers import with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.volumes import VolumeAssignments
 from manager.ingress.delivery import IngressDelivery
+from manager.ingress.floating_ip.service import affects_floating_plans, with_floating_plan
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import to_message
@@ -104,6 +105,7 @@ class AssignmentSender:
         self._draining.note(event)
         self._volumes.note(event)
         ingress_changed = self._ingress is not None and self._ingress.note(event)
+        ingress_changed |= affects_floating_plans(event, self._memory)
         if self._topologies.note(event) or ingress_changed:
             self._wake_all()
         match event.object:
@@ -229,6 +231,7 @@ class AssignmentSender:
         )
         if self._ingress is not None:
             current = self._ingress.added_to(current, session.node)
+        current = with_floating_plan(self._memory, current, session.node)
         _log_failures((*session.tasks.failures, *self._networks.failures))
         session.tasks.failures.clear()
         self._networks.failures.clear()

@@ -4,13 +4,16 @@ import asyncio
 import math
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from functools import partial
 
 from msgspec.structs import replace
 
 from manager.access.app_views import visible_certificates, visible_problems
 from manager.access.ownership import owner_of
+from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.control.operations import Operations
+from manager.ingress.floating_ip.reports import current_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import active_settings
 from manager.monitoring.crash_loops import CrashLoops
@@ -29,11 +32,13 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
+from shoal.model.ingress.floating_ip import FloatingIPStatus
 
 _MANY_SUSPECTS = 50
 _QUORUM_SECONDS = 1.5
 _USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
 """Minimum seconds between node polls; shorter with the ingress on, as routes fail fast."""
+_FLOATING_IP_SECONDS = 5.0
 _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 
 
@@ -67,6 +72,10 @@ class ProblemWatch:
         self._suspects: Sequence[Standing] = ()
         self._certificates: Sequence[CertificateStatus] = ()
         self._routes: Sequence[RouteProblem] = ()
+        self._read_floating_ip = partial(
+            current_status, self._view, partial(agent_http.get, agents)
+        )
+        self._floating_ip, self._floating_ip_at = FloatingIPStatus(), -math.inf
         self._confirmed_at: datetime | None = None
         self.knows_quorum = asyncio.Event()
         self.hosts = HostUsages(self._view, agents)
@@ -114,6 +123,7 @@ class ProblemWatch:
         async with self._looking:
             await self._update_standings()
             self._update_ingress()
+            await self._update_floating_ip()
             now = self.lost_quorum_at or self._clock.now()
             suspects = self._with_ailing() if self._is_eager else self._suspects
             witnesses = (standing.witness(now) for standing in suspects)
@@ -134,6 +144,7 @@ class ProblemWatch:
                 loop_starts=self._loops.starts,
                 certificates=self._certificates,
                 routes=self._routes,
+                floating_ip=self._floating_ip,
                 partial_apps=self._partial.found,
             )
             if len(suspects) < _MANY_SUSPECTS:
@@ -181,6 +192,11 @@ class ProblemWatch:
         self.standings, self._sources = standings, sources
         self._revision, self._surroundings = revision, surroundings
         self._suspects = [standing for standing in standings.values() if not standing.is_calm]
+
+    async def _update_floating_ip(self) -> None:
+        if monotonic() - self._floating_ip_at >= _FLOATING_IP_SECONDS:
+            self._floating_ip = await self._read_floating_ip(self.hosts.silent)
+            self._floating_ip_at = monotonic()
 
     def _update_ingress(self) -> None:
         is_quiet, now = self._view.revision == self._ingress_revision, monotonic()

@@ -34,6 +34,8 @@ class Capability(Enum):
     VOLUME_BACKUPS = "0.3", "a scheduled backup of volumes"
     APP_DEFINITIONS = "0.4", "restoring an app without its project"
     FILE_EDITS = "0.4", "updating untracked files in a volume that the app has written to"
+    FLOATING_IP = "0.4", "a floating IP"
+
     FRONT_PROXIES = "0.4", "a proxy in front of the ingress"
     RESTORE_TESTS = "0.4", "a restore test"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"

@@ -29,10 +29,11 @@ OTHERS = {
         "apps/rollout/resuming.py:_before",
         "backup/apps/volume_plan.py:_with_services",
     ),
-    "the service is in no version: a one-off task, a canary's candidate, or Traefik": (
+    "the service is in no version: a one-off task, a canary's candidate, or the ingress": (
         "apps/commands/runs.py:create",
         "apps/rollout/canary/gate.py:_beginning",
         "autoscaling/candidates.py:resizing",
+        "control/floating_ip.py:reconcile",
         "control/ingress.py:turn_on",
     ),
     "`SingleChanges.write` refuses the result for an app's service": (
@@ -50,6 +51,7 @@ OTHERS = {
         "backup/returning_managers.py:_promote_if_worker",
         "backup/schedule.py:retime",
         "control/cluster.py:update",
+        "control/floating_ip.py:_label_changes",
         "control/nodes.py:update",
         "membership/force_new_cluster.py:_with_role",
         "membership/members_service.py:_change",

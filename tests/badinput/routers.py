@@ -9,6 +9,7 @@ from agent.api import app, host_usage
 from agent.api.build.buildkit import BuildKitHandlers
 from agent.api.build.handlers import BuildHandlers
 from agent.api.cluster import ClusterGateway
+from agent.api.floating_ip import FloatingIPHandlers
 from agent.api.log_search import LogSearchHandler
 from agent.api.mesh import MeshHandlers
 from agent.api.metrics import MetricsHandler
@@ -62,6 +63,7 @@ def _agent_router(nothing: Any) -> Router:
         LogSearchHandler(nothing, ""),
         RestoreHandlers(nothing, nothing, nothing, Path()),
         MeshHandlers(nothing, nothing),
+        FloatingIPHandlers(nothing),
         QuorumHandlers(nothing, nothing),
         Recorder(nothing, "", nothing, nothing),
     )

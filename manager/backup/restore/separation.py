@@ -25,6 +25,7 @@ from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import is_global, is_job, job_schedule
 from shoal.model.ids import NodeID
 from shoal.model.image_backups import ImageRecoveryFailure
+from shoal.model.ingress.floating_ip import without_floating_labels
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
 from shoal.model.public_addresses import NodeAddresses
@@ -208,7 +209,11 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
     return replace(
         record,
         homes=tuple(sorted({volume.hostname for volume in all_volumes(backup)})),
-        labels={name_of(n): n.spec.labels for n in backup.nodes() if n.spec.labels},
+        labels={
+            name_of(node): labels
+            for node in backup.nodes()
+            if (labels := without_floating_labels(node.spec.labels))
+        },
         held={
             service.id: service.spec_version
             for service in running

@@ -20,6 +20,7 @@ from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
+from manager.monitoring.problems.floating_ip import floating_ip_problems
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.replicated_volumes import replication_problems
@@ -97,6 +98,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.route_problems(facts, broken),
         *unserved_domains(view),
         *ingress.missing_ingress(view),
+        *floating_ip_problems(view, facts),
         *ingress.forgeable_addresses(view),
         *ingress.failing_routes(
             view, facts, broken | {route.service for route in facts.routes}

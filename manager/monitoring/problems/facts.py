@@ -9,6 +9,7 @@ from shoal.model.api.host_usage import HostUsage
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
+from shoal.model.ingress.floating_ip import FloatingIPStatus
 from shoal.model.store_usage import StoreUsage
 
 
@@ -54,6 +55,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
     loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)
+    floating_ip: FloatingIPStatus = FloatingIPStatus()
     certificates: Sequence[CertificateStatus] = ()
     partial_apps: Mapping[str, PartialApp] = field(default_factory=dict)
     routes: Sequence[RouteProblem] = ()

@@ -25,6 +25,7 @@ from shoal.model.api.volume_backups import RestoreState, RestoreStatus, app_comm
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
 from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.ingress.api import IngressStatus
+from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.recreation import (
     LaterApps,
@@ -244,7 +245,10 @@ class Recovery:
 
 def _apps_of(status: RecreationStatus) -> set[str]:
     """A service outside of apps counts as one, unless it is Shoal's own."""
-    return {service.app or service.name for service in status.services} - {PROXY_SERVICE}
+    return {service.app or service.name for service in status.services} - {
+        PROXY_SERVICE,
+        FLOATING_SERVICE,
+    }
 
 
 def _about_dns(ingress: IngressStatus) -> Iterator[str]:

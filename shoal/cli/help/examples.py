@@ -73,6 +73,7 @@ shoal node ls
 shoal node drain d
 shoal node rm d
 shoal ingress on --email you@example.com
+shoal ingress on --floating-ip 192.168.1.50
 shoal ingress status
 shoal dashboard
 shoal dashboard --domain shoal.example.com --email you@example.com

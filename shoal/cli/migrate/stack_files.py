@@ -30,6 +30,7 @@ from shoal.model.container import Mount
 from shoal.model.defaults import is_job
 from shoal.model.endpoint_options import OPTIONS, has_endpoint_options
 from shoal.model.errors import NotFound
+from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.sidecars import is_sidecar, owner_names
 from shoal.model.spec.secrets_and_configs import templating_of
@@ -61,7 +62,8 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
     """Export the named stacks, or all."""
     stacks: dict[str, list[ServiceSpec]] = {}
     for service in cluster.services.values():
-        if service.name != PROXY_SERVICE and not is_temporary(service.spec.labels):
+        is_own = service.name in (PROXY_SERVICE, FLOATING_SERVICE)
+        if not is_own and not is_temporary(service.spec.labels):
             stacks.setdefault(app_of(service.spec.labels), []).append(service.spec)
     if "" in stacks:
         name = "services"
@@ -78,6 +80,8 @@ def export(cluster: Inventory, names: Sequence[str]) -> Export:
             writer.add_stack(name, specs)
     if PROXY_SERVICE in cluster.services:
         writer.result.notes.append("Shoal's ingress is left out: the Swarm needs its own proxy")
+    if FLOATING_SERVICE in cluster.services:
+        writer.result.notes.append("the floating IP is left out: the Swarm has none")
     return writer.result
 
 

@@ -10,6 +10,7 @@ import msgspec
 
 from shoal.model.container import HostConfig, LogConfig, Mount
 from shoal.model.errors import PermissionDenied
+from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
 from shoal.model.linux import DEFAULT_CAPABILITIES, capability
@@ -116,6 +117,8 @@ def of_service(spec: ServiceSpec) -> Iterator[str]:
         yield f"the runtime {task.runtime or 'plugin'}"
     if spec.name == PROXY_SERVICE:
         yield "the name of the ingress"
+    if spec.name == FLOATING_SERVICE:
+        yield "the name of the floating IP"
 
 
 def of_network(spec: NetworkSpec) -> Iterator[str]:

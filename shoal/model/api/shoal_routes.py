@@ -198,6 +198,10 @@ MESH_HOST_REMOVE = Route("DELETE", "/shoal/v1/mesh/host", ADMIN)
 INGRESS_STATUS = Route("GET", "/shoal/v1/ingress", VIEWER, scope=Scope.HANDLER)
 INGRESS_ENABLE = Route("POST", "/shoal/v1/ingress", ADMIN)
 INGRESS_DISABLE = Route("DELETE", "/shoal/v1/ingress", ADMIN)
+FLOATING_IP_STATUS = Route("GET", "/shoal/v1/ingress/floating-ip", VIEWER, scope=Scope.OPEN)
+# With `check`, it changes nothing
+FLOATING_IP_SET = Route("POST", "/shoal/v1/ingress/floating-ip", ADMIN)
+FLOATING_IP_REMOVE = Route("DELETE", "/shoal/v1/ingress/floating-ip", ADMIN)
 INGRESS_CA = Route("GET", "/shoal/v1/ingress/ca", VIEWER, scope=Scope.OPEN)
 CERTIFICATE_LIST = Route("GET", "/shoal/v1/ingress/certificates", VIEWER, scope=Scope.HANDLER)
 CERTIFICATE_ADD = Route("POST", "/shoal/v1/ingress/certificates", ADMIN)
@@ -371,6 +375,7 @@ DASHBOARD_TUNNEL = Route("POST", "/shoal/v1/dashboard/tunnel", ADMIN, stream=Tru
 # From a manager to an agent
 HOST_PATHS = Route("GET", "/shoal/host-paths", ADMIN)
 HOST_ADDRESSES = Route("GET", "/shoal/host-addresses", ADMIN)
+FLOATING_IP_REPORT = Route("GET", "/shoal/floating-ip", ADMIN)
 # GETs the URL of a service from the sides of its canary; answers the statuses by side
 CANARY_PROBE = Route("GET", "/shoal/canary-probe", ADMIN, stream=True)
 START_CHECK = Route("GET", "/shoal/start-check", ADMIN)
