@@ -7,20 +7,26 @@ from msgspec.structs import replace
 from shoal.model.api.domains import DnsCheck, DnsState
 from shoal.model.formats.addresses import family_of
 from shoal.model.formats.wording import first_names
+from shoal.model.ingress.floating_ip import floating_advice
 from shoal.model.ingress.front_proxies import is_within
 
 _NAMED = 10
 _TO_PROXY = "Point it to your load balancer, CDN or tunnel."
 
 
-def dns_check(domain: str, found: Collection[str], serving: Sequence[str]) -> DnsCheck:
+def dns_check(
+    domain: str, found: Collection[str], serving: Sequence[str], *, floating_ip: str = ""
+) -> DnsCheck:
     """Judge what a domain resolves to. `serving` are the addresses that visitors can use."""
     addresses = tuple(sorted(found))
-    others = [address for address in addresses if address not in serving]
+    others = [address for address in addresses if address not in (*serving, floating_ip)]
+    if addresses and not others and floating_ip and floating_ip not in addresses:
+        message = f"{domain} points to single nodes. {floating_advice(floating_ip, 'Set')}"
+        return DnsCheck(state=DnsState.OK, addresses=addresses, message=message)
     if addresses and not others:
         return DnsCheck(state=DnsState.OK, addresses=addresses)
     if not addresses:
-        message = f"{domain} does not resolve yet. {_advice(serving, 'Create')}"
+        message = f"{domain} does not resolve yet. {_advice(serving, 'Create', floating_ip)}"
         return DnsCheck(state=DnsState.MISSING, message=message)
     listed = first_names(others, _NAMED)
     if len(others) < len(addresses):
@@ -32,7 +38,8 @@ def dns_check(domain: str, found: Collection[str], serving: Sequence[str]) -> Dn
         return DnsCheck(state=DnsState.PARTLY, addresses=addresses, message=message)
     message = (
         f"{domain} points to {listed}, where no node is up. That is right for a load balancer,"
-        f" a CDN or a router that forwards to the nodes. {_advice(serving, 'Otherwise set')}"
+        f" a CDN or a router that forwards to the nodes."
+        f" {_advice(serving, 'Otherwise set', floating_ip)}"
     )
     return DnsCheck(state=DnsState.ELSEWHERE, addresses=addresses, message=message)
 
@@ -75,7 +82,9 @@ def _kind(address: str) -> str:
     return "A" if family_of(address) == 4 else "AAAA"
 
 
-def _advice(serving: Sequence[str], verb: str) -> str:
+def _advice(serving: Sequence[str], verb: str, floating_ip: str) -> str:
+    if floating_ip:
+        return floating_advice(floating_ip, verb)
     if not serving:
         return "No node has an IP address for visitors yet: see `shoal ingress status`."
     kinds = " or ".join(sorted(set(map(_kind, serving))))

@@ -13,7 +13,7 @@ from manager.ingress.traefik_service import (
 from manager.orchestration.orchestrator.global_mode import constraints_of
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down, is_wanted_and_running
-from manager.view import View, has_mesh, public_addresses_of
+from manager.view import View, floating_ip_of, has_mesh, public_addresses_of
 from shoal.model.capabilities import Capability
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus
@@ -63,6 +63,7 @@ def ingress_status(view: View) -> IngressStatus:
         routes=table.routes,
         problems=table.problems,
         has_mesh=has_mesh(view),
+        floating_ip=floating_ip_of(view) or "",
         image=container.image if container else "",
         pinned_image=OFFICIAL_IMAGE if spec.traefik in (AUTO, IMAGE) else "",
         proxies=proxy_status(view),

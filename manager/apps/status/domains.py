@@ -24,6 +24,7 @@ from shoal.model.access.records import SETTINGS_NAME, AccessSettings
 from shoal.model.api.domains import DnsCheck, DnsState, DomainList, DomainSource, DomainStatus
 from shoal.model.apps.domains import label_routes, own_routes
 from shoal.model.apps.versions import short_name
+from shoal.model.ingress.floating_ip import floating_advice
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import DOMAIN_FROM_FLAG, is_on
@@ -116,10 +117,13 @@ async def checked(
     serving = list(
         dict.fromkeys(ip for node in nodes for ip in public_addresses_of(view, node))
     )
+    floating = ingress.floating_ip
     domains = (
         replace(
             row,
-            dns=_check(view, host, found[host], serving) if host in found else _no_answer(host),
+            dns=_check(view, host, found[host], serving, floating)
+            if host in found
+            else _no_answer(host, floating),
             certificate=status_of(inventory, host, now) if host in inventory.names else None,
             problem=row.problem if ingress.on else _INGRESS_OFF,
         )
@@ -128,28 +132,33 @@ async def checked(
     )
     return DomainList(
         domains=tuple(domains),
-        addresses=tuple(serving),
+        addresses=(floating,) if floating else tuple(serving),
         is_ingress_on=ingress.on,
         has_acme=bool(directory_of(ingress.spec)),
     )
 
 
-def _check(view: View, host: str, found: set[str], serving: Sequence[str]) -> DnsCheck:
+def _check(
+    view: View, host: str, found: set[str], serving: Sequence[str], floating_ip: str
+) -> DnsCheck:
     proxies = front_proxies(view)
     if not (ranges := (*proxies.trusted, *proxies.proxy_protocol)):
-        return dns_check(host, found, serving)
+        return dns_check(host, found, serving, floating_ip=floating_ip)
     of_nodes = {
         ip for node in view.nodes() for ip in (node.addr, *public_addresses_of(view, node))
     }
-    return dns_check_behind_proxies(host, found, serving, ranges, of_nodes)
+    entries = [*serving, floating_ip] if floating_ip else serving
+    return dns_check_behind_proxies(host, found, entries, ranges, of_nodes)
 
 
 def _host(row: DomainStatus) -> str:
     return row.name.partition("/")[0]
 
 
-def _no_answer(host: str) -> DnsCheck:
+def _no_answer(host: str, floating_ip: str) -> DnsCheck:
     message = f"The manager's DNS server did not answer for {host} in time."
+    if floating_ip:
+        message += f" {floating_advice(floating_ip, 'If you have not yet, create')}"
     return DnsCheck(state=DnsState.UNKNOWN, message=message)
 
 

@@ -14,6 +14,7 @@ from msgspec import Struct
 from yarl import URL
 
 from manager.ingress.dns_lookup import Resolve, resolve_addresses
+from manager.ingress.floating_ip.service import floating_ips_at
 from manager.ingress.traefik_service import ingress_nodes, is_chosen
 from manager.serving import is_down
 from manager.view import View, has_mesh, public_addresses_of
@@ -109,7 +110,8 @@ class ChallengeCheck:
         """Return the IP addresses that stand for the node in a DNS record."""
         record = self._view.keyed(NodeAddresses, node.id)
         confirmed = (ip for ip, responds in record.checks.items() if responds) if record else ()
-        return {node.addr, *public_addresses_of(self._view, node), *confirmed}
+        floating = floating_ips_at(self._view, node)
+        return {node.addr, *public_addresses_of(self._view, node), *confirmed, *floating}
 
     def _may_serve(self, node: Node) -> bool:
         """Whether the node's HTTP port may be served by the ingress."""

@@ -7,6 +7,7 @@ from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster
 from shoal.model.formats.addresses import family_of
 from shoal.model.ingress.api import IngressStatus
+from shoal.model.ingress.floating_ip import floating_advice
 from shoal.model.public_addresses import is_private
 
 _POLL_SECONDS, _WAIT_SECONDS = 0.2, 15.0
@@ -26,6 +27,9 @@ def dns_advice(status: IngressStatus) -> Iterator[str]:
     """Yield the sentences that tell a user which DNS records to create."""
     if status.proxies and (status.proxies.trusted_proxies or status.proxies.proxy_protocol):
         yield "Point your domains to your load balancer, CDN or tunnel."
+        return
+    if status.floating_ip:
+        yield floating_advice(status.floating_ip, "Create")
         return
     if not status.has_mesh:
         yield _records("A", [host.address for host in status.hosts])

@@ -43,7 +43,7 @@ async def ensure_ingress(
         return await _await_new_ingress(cluster, cluster.ingress(), display)
     status = await cluster.ingress()
     if status.on:
-        if status.has_mesh:  # no Docker command shows the addresses for the DNS there
+        if status.has_mesh or status.floating_ip:  # no Docker command shows these addresses
             await _advise_on_dns(cluster, status, display)
         if email and not status.spec.email:
             return await switch_on(cluster, replace(status.spec, email=email))

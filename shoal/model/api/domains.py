@@ -36,7 +36,7 @@ class DnsState(StrEnum):
 
 
 class DnsCheck(FullJSON, frozen=True, kw_only=True):
-    """A domain's IP addresses. Unless the state is `ok`, `message` says what to do."""
+    """A domain's IP addresses. `message` says what to do, if anything."""
 
     state: DnsState
     addresses: tuple[str, ...] = ()

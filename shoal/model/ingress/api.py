@@ -90,6 +90,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
 
     Attributes:
         configured: the ingress has been on before, so its settings are stored.
+        floating_ip: empty unless one is in use.
         image: the image of Traefik's service.
         pinned_image: the image that this manager's version pins; empty if the settings name
             another source.
@@ -103,6 +104,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     routes: tuple[RouteStatus, ...] = ()
     problems: tuple[RouteProblem, ...] = ()
     has_mesh: bool = False
+    floating_ip: str = ""
     image: str = ""
     pinned_image: str = ""
     proxies: ProxyStatus | None = None

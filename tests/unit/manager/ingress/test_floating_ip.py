@@ -1,0 +1,218 @@
+"""The floating IP on the managers: refusals, candidates, plans, advice and problems."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from manager.backup.take_over import paused_work
+from manager.control.floating_ip import FloatingService
+from manager.ingress.dns_check import dns_check
+from manager.ingress.floating_ip.refusals import check_cluster, check_reports
+from manager.ingress.floating_ip.service import (
+    candidates,
+    floating_ips_at,
+    floating_plan,
+    keepalived_service,
+    keepalived_spec,
+)
+from manager.ingress.floating_ip.status import floating_status
+from manager.ingress.status import ingress_status
+from manager.ingress.traefik_service import proxy_spec
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.floating_ip import floating_ip_problems
+from manager.store.codec import encode
+from manager.store.commit import Commit
+from manager.store.keys import describe_key
+from manager.store.kv import Put
+from manager.view import floating_ip_of
+from shoal.common.deploy_checks.dns_advice import dns_advice
+from shoal.common.random_values import SystemIds
+from shoal.model.access.privileges import of_service
+from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.changes import Delete
+from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.floating_ip import (
+    ADDRESS_LABEL,
+    FLOATING_SERVICE,
+    LAN_LABEL,
+    FloatingIP,
+    FloatingReport,
+    Role,
+    check_floating_address,
+)
+from shoal.model.ingress.settings import SETTINGS
+from shoal.model.objects import Node, NodeReport, StoredObject
+from shoal.model.shutdowns import NodeShutdown
+from shoal.model.states import NodeState, TaskState
+from shoal.model.take_over import PENDING, PendingTakeOver
+from tests.builders import START, at, make_node, make_service, make_spec, make_task, tables
+from tests.unit.manager.api.manager_api import running_manager
+
+ADDRESS = "192.168.1.50"
+RECORD = FloatingIP(id=FloatingIP.id_for(SETTINGS), address=ADDRESS)
+PROXY = make_service("proxy", proxy_spec(IngressSpec()))
+KEEPALIVED = make_service("keepalived", keepalived_spec(ADDRESS))
+PAUSED = PendingTakeOver(id=PendingTakeOver.id_for(PENDING), backup_taken_at=START)
+FITS = FloatingReport(lan="192.168.1.2/24", networks=("192.168.1.0/24",), has_keepalived=True)
+ELSEWHERE = FloatingReport(networks=("10.1.0.0/16",))
+
+
+def node(name: str, lan: str = "", **more: Any) -> Node:
+    labels = {ADDRESS_LABEL: ADDRESS, LAN_LABEL: lan} if lan else {}
+    old = make_node(name, labels=labels, **more)
+    engine = replace(old.description.engine, plugins=(OWN_CAPABILITIES,))
+    return replace(old, description=replace(old.description, engine=engine))
+
+
+A, B = node("a", "192.168.1.2"), node("b", "192.168.1.3")
+
+
+@pytest.mark.parametrize(
+    "text", ["", "web", "192.168.1.50/24", "1.2.3.4\n", "fd00::1", "127.0.0.2", "224.0.0.18"]
+)
+def test_address_that_no_ipv4_machine_can_have_is_refused(text: str) -> None:
+    with pytest.raises(InvalidArgument, match="--floating-ip"):
+        check_floating_address(text)
+
+
+@pytest.mark.parametrize(
+    ("stored", "reason"),
+    [
+        (make_node("old"), "upgrade host-old"),
+        (node("gone", addr=ADDRESS, state=NodeState.DOWN), "address of node host-gone"),
+        (PAUSED, "shoal cluster take-over"),
+        (make_service("s", replace(make_spec(), name=FLOATING_SERVICE)), "needs the name"),
+    ],
+)
+def test_cluster_that_cannot_have_the_address_refuses_it(stored: Any, reason: str) -> None:
+    with pytest.raises(ClusterError, match=reason):
+        check_cluster(tables(A, stored), ADDRESS)
+
+
+@pytest.mark.parametrize(
+    ("reports", "reason"),
+    [
+        ({"a": ELSEWHERE, "b": ELSEWHERE}, "Choose a free address in 10.1.0.0/16"),
+        ({"a": ELSEWHERE}, "no response from host-b"),
+        ({"a": FITS, "b": replace(FITS, is_own=True)}, "address of node host-b"),
+        ({"a": replace(FITS, answered_by="02:00:00:00:00:01")}, "another machine"),
+        ({"a": FITS, "b": replace(FITS, has_keepalived=False)}, "host-b: run .*apt-get"),
+    ],
+)
+def test_lan_that_cannot_have_the_address_refuses_it(reports: Any, reason: str) -> None:
+    with pytest.raises(ClusterError, match=reason):
+        check_reports(ADDRESS, [A, B], [A, B], reports)
+
+
+def test_own_holder_and_a_node_outside_the_lan_are_no_obstacle() -> None:
+    standby = replace(FITS, answered_by="02:00:00:00:00:01", hears_holder=True)
+    check_reports(ADDRESS, [A, B], [A, B], {A.id: standby, B.id: ELSEWHERE})
+
+
+def test_only_admins_may_touch_a_service_of_that_name() -> None:
+    assert list(of_service(replace(make_spec(), name=FLOATING_SERVICE)))
+
+
+def test_address_is_unused_while_the_ingress_is_off_or_the_cluster_paused() -> None:
+    assert floating_ip_of(tables(RECORD, PROXY)) == ADDRESS
+    assert floating_ip_of(tables(RECORD)) is None
+    paused = tables(RECORD, PROXY, PAUSED)
+    assert floating_ip_of(paused) is None
+    assert floating_status(paused, {}).is_paused
+    assert f"the floating IP {ADDRESS}" in paused_work(paused)
+
+
+def test_plan_tells_a_node_that_it_shuts_down_and_keeps_its_peers() -> None:
+    shutdown = NodeShutdown(id=NodeShutdown.id_for(A.id), boot_id="1")
+    view = tables(RECORD, PROXY, KEEPALIVED, A, B, node("c"), node("d", "odd"), shutdown)
+    first, second = floating_plan(view, A.id), floating_plan(view, B.id)
+    assert (first.is_leaving, second.is_leaving) == (True, False)
+    assert [one.lan_address for one in second.candidates] == ["192.168.1.2", "192.168.1.3"]
+
+
+def test_stopping_holder_keeps_the_address_only_if_that_helps() -> None:
+    def may_keep(*more: StoredObject) -> bool:
+        stopping = make_task("k", KEEPALIVED, node="a", desired_state=TaskState.SHUTDOWN)
+        view = tables(RECORD, PROXY, KEEPALIVED, A, node("far"), stopping, *more)
+        return floating_plan(view, A.id).may_keep
+
+    traefik = make_task("t", PROXY, node="far")
+    assert may_keep(traefik)
+    assert not may_keep()
+    assert not may_keep(traefik, make_task("next", KEEPALIVED, node="a"))
+
+
+def test_advice_and_checks_name_the_floating_ip_instead_of_the_nodes() -> None:
+    view = tables(RECORD, PROXY, A, B, make_task("t", PROXY, node="a"))
+    (advice,) = dns_advice(ingress_status(view))
+    assert ADDRESS in advice
+    assert A.addr not in advice
+    right = dns_check("a.test", {ADDRESS}, [A.addr], floating_ip=ADDRESS)
+    assert (right.state, right.message) == ("ok", "")
+    for found in (set(), {A.addr}, {"192.0.2.1"}):
+        assert ADDRESS in dns_check("a.test", found, [A.addr], floating_ip=ADDRESS).message
+    assert (floating_ips_at(view, A), floating_ips_at(view, B)) == ((ADDRESS,), ())
+
+
+def report(role: Role, seconds: float = 60, **more: Any) -> FloatingReport:
+    return replace(FITS, role=role, seconds=seconds, **more)
+
+
+HOLDER, STANDBY = report(Role.HOLDER), report(Role.STANDBY, hears_holder=True)
+
+
+@pytest.mark.parametrize(
+    ("reports", "title"),
+    [
+        ({"a": HOLDER, "b": STANDBY}, None),
+        ({"b": STANDBY}, None),
+        ({}, None),
+        ({"a": HOLDER, "b": report(Role.HOLDER, 2)}, None),
+        ({"b": report(Role.STANDBY, 1)}, None),
+        ({"a": HOLDER, "b": HOLDER}, "host-a and host-b each hold"),
+        ({"a": FITS, "b": FITS}, "No node holds"),
+        ({"b": report(Role.WAITING)}, "No node holds"),
+        ({"a": HOLDER, "b": report(Role.WAITING)}, "host-b cannot stand by"),
+        ({"a": HOLDER, "b": replace(STANDBY, is_apart=True)}, "not on the LAN of host-b"),
+    ],
+)
+def test_lasting_lack_or_excess_of_holders_is_a_problem(
+    reports: Any, title: str | None
+) -> None:
+    view = tables(RECORD, PROXY, KEEPALIVED, A, B)
+    facts = Facts(now=at(600), floating_ip=floating_status(view, reports))
+    titles = [problem.title for problem in floating_ip_problems(view, facts)]
+    assert [title in found for found in titles] == [True] if title else not titles
+
+
+async def test_leader_labels_fitting_nodes_and_leaves_nothing_behind() -> None:
+    answers = {"a": FITS, "b": ELSEWHERE, "old": FITS}
+
+    async def ask(name: str, _target: str, _headers: Mapping[str, str]) -> tuple[int, bytes]:
+        if name not in answers:
+            raise Unavailable("no response")
+        return 200, msgspec.json.encode(answers[name])
+
+    async with running_manager() as manager:
+        view, silent = manager.memory, node("silent", "192.168.1.9")
+        nodes = (node("a"), B, make_node("old"), silent)
+        for one in nodes:
+            described = encode(NodeReport(description=one.description, addr=one.addr))
+            await manager.kv.txn((), (Put(describe_key(one.id).encode(), described),))
+        await manager.create(RECORD, PROXY, *nodes)
+        commit = Commit(manager.kv, view, SystemIds())
+        leader = FloatingService(view, commit, ask, SystemIds(), manager.clock)
+        await leader.reconcile()
+        assert [one.id for one in candidates(view, ADDRESS)] == ["a", "silent"]
+        assert keepalived_service(view) is not None
+        revision = view.revision
+        await leader.reconcile()
+        assert view.revision == revision
+        await manager.write(Delete(view.service(PROXY.id)))
+        assert await leader.reconcile() is None
+        assert keepalived_service(view) is None
+        assert not any(one.spec.labels for one in view.nodes())
