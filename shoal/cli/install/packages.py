@@ -21,12 +21,13 @@ from shoal.model.errors import FailedPrecondition
 
 HOST_PACKAGES = (
     *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
-    *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd", "restic"),
+    *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd", "restic", "keepalived"),
 )
 """Packages that every host needs; also the Debian package's dependencies."""
 
 _SERVICES = {
     "etcd-server": "etcd",
+    "keepalived": "keepalived",
     "openssh-server": "ssh",
     "docker-registry": "docker-registry",
     "prometheus": "prometheus",

@@ -1,0 +1,54 @@
+"""Check what a floating IP needs. It is only a fault if this host takes part in one."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from shoal.cli.doctor.finding import CheckedHost, Finding, ok, warning
+from shoal.cli.doctor.network import accepts, dropping_chains, drops
+from shoal.common.host.keepalived import STATE_FILE, files_directory, find_keepalived
+from shoal.model.ingress.floating_ip import INSTALL_COMMAND
+
+_VRRP = re.compile(r'"(protocol|l4proto)"\}\}, "right": (\{"set": \[[^\]]*)?(112\b|"vrrp")')
+
+
+def floating_ip(host: CheckedHost) -> Iterable[Finding]:
+    program = find_keepalived()
+    yield judge_keepalived(program)
+    is_used = (files_directory(Path(host.config.run)) / STATE_FILE).exists()
+    if is_used and not host.mesh():
+        answer = host.run(("nft", "-j", "list", "ruleset"))
+        if answer.status == 0 and answer.output:  # the check `firewalls` reports a failure
+            objects = json.loads(answer.output).get("nftables", [])
+            yield from judge_vrrp(objects, host.config.link_prefix)
+
+
+def judge_keepalived(program: Path | None) -> Finding:
+    if program is None:
+        return warning(
+            "keepalived is not installed on this host: a floating IP needs it",
+            f"`{INSTALL_COMMAND}`",
+        )
+    return ok(f"{program} is installed, for a floating IP")
+
+
+def judge_vrrp(objects: Sequence[Mapping[str, Any]], instance: str) -> Iterator[Finding]:
+    """Warn about nftables tables that drop input with no rule for VRRP."""
+    rules = [entry["rule"] for entry in objects if "rule" in entry]
+    for chain in dropping_chains(objects, f"shoal_{instance}"):
+        of_table = [rule for rule in rules if rule["table"] == chain.table]
+        is_open = any(
+            _VRRP.search(json.dumps(rule["expr"])) and not any(map(drops, rule["expr"]))
+            for rule in of_table
+        )
+        if chain.hook == "input" and not is_open:
+            yield warning(
+                f"the nftables chain `{chain.path}` drops incoming packets, and no rule names"
+                " VRRP (IP protocol 112): this host may not hear who holds the floating IP",
+                "`ufw allow from NODE` for each other node"
+                if accepts(of_table, "ufw")
+                else f"`nft insert rule {chain.path} ip protocol 112 accept`, and add the rule"
+                " to the configuration that creates this table",
+            )
