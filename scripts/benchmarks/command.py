@@ -17,6 +17,7 @@ from scripts.benchmarks import (
     deploy,
     endpoints,
     failover,
+    floating_ip,
     hosts,
     idle,
     image,
@@ -87,6 +88,7 @@ def main() -> int:
         ("backups", _add_backups_flags),
         ("dashboard", _add_dashboard_flags),
         ("deploy", _add_deploy_flags),
+        ("floating-ip", _add_floating_ip_flags),
         ("ingress", _add_ingress_flags),
         ("release", _add_release_flags),
         ("mesh", _add_mesh_flags),
@@ -121,6 +123,16 @@ def _add_mesh_flags(parser: argparse.ArgumentParser) -> None:
     parser.description, parser.formatter_class = mesh.__doc__, argparse.RawTextHelpFormatter
     parser.add_argument("--parts", nargs="+", choices=mesh.PARTS, default=list(mesh.PARTS))
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
+    parser.add_argument(
+        "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
+    )
+
+
+def _add_floating_ip_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parts = floating_ip.__doc__, floating_ip.PARTS
+    parser.formatter_class = argparse.RawTextHelpFormatter
+    parser.add_argument("--parts", nargs="+", choices=parts, default=list(parts))
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
@@ -250,6 +262,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.services, arguments.askers, arguments.seconds
     ),
     "mesh": lambda arguments: mesh.mesh(
+        arguments.parts, arguments.rounds, arguments.loss_seconds
+    ),
+    "floating-ip": lambda arguments: floating_ip.floating_ip(
         arguments.parts, arguments.rounds, arguments.loss_seconds
     ),
     "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),

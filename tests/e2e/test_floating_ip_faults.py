@@ -1,0 +1,163 @@
+"""The floating IP under faults, on a LAN and through a mesh."""
+
+import os
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from scripts.benchmarks.visitor import visiting
+from tests.e2e.cluster import Cluster, eventually, pid_of
+from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan, serving
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module", params=[(), ("--mesh",)], ids=["lan", "mesh"])
+def lan(request: pytest.FixtureRequest, images: None) -> Iterator[Lan]:
+    cluster = Cluster(f"v{os.getpid() % 100000}")
+    try:
+        cluster.up(1, 2, *request.param)
+        cluster.load("demo-web-1")
+        with serving(cluster, "w1", "w2") as found:
+            yield found
+    finally:
+        cluster.sandbox("down")
+
+
+def other(lan: Lan, node: str) -> str:
+    return next(edge for edge in lan.edges if edge != node)
+
+
+def problems(lan: Lan) -> str:
+    return lan.shoal("cluster", "status", "--json", status=None)
+
+
+def test_unusable_addresses_are_refused_and_change_nothing(lan: Lan) -> None:
+    holder = lan.settled()
+    for address, reason in (
+        (lan.cluster.hosts["w2"]["address"], "is an IP address of node w2"),
+        (lan.cluster.machine_address, "is in use by another machine"),
+        (f"{lan.subnet}.0", "is the network address"),
+        (f"{lan.subnet}.255", "is the broadcast address"),
+        ("192.0.2.50", f"Choose a free address in {lan.subnet}.0/24"),
+    ):
+        assert reason in lan.shoal("ingress", "on", "--floating-ip", address, status=1)
+    assert f"is held by {holder}." in lan.shoal("ingress", "on", "--floating-ip", lan.address)
+    assert lan.address not in lan.shoal("ingress", "status").partition("The floating IP")[0]
+
+
+def test_restarts_and_a_joining_node_do_not_move_the_address(lan: Lan) -> None:
+    holder, claims = lan.settled(), lan.claims()
+    with lan.request_in_flight():
+        lan.cluster.sandbox("stop", holder)
+        lan.cluster.sandbox("start", holder)
+        lan.cluster.docker("m1", "node", "update", "--label-add", "lan=true", "m1")
+        assert Lan(lan.cluster, (*lan.edges, "m1")).settled() == holder
+        assert lan.claims() == claims
+        lan.cluster.docker("m1", "node", "update", "--label-rm", "lan", "m1")
+        eventually(lambda: lan.cluster.containers_on("m1", SERVICE), lambda left: not left)
+    assert lan.settled() == holder
+
+
+@pytest.mark.parametrize(
+    ("fault", "repair"), [(("kill",), ("start",)), (("link", "down"), ("link", "up"))]
+)
+def test_lost_holder_is_replaced_and_does_not_take_the_address_back(
+    lan: Lan, fault: tuple[str, ...], repair: tuple[str, ...]
+) -> None:
+    first = lan.settled()
+    lan.cluster.sandbox(fault[0], first, *fault[1:])
+    second = lan.holder_after(first)
+    lan.await_site()
+    with lan.request_in_flight():
+        lan.cluster.sandbox(repair[0], first, *repair[1:])
+        assert lan.settled() == second
+
+
+def test_rebooting_holder_fails_no_request(lan: Lan) -> None:
+    first = lan.settled()
+    with visiting(lan.address, DOMAIN) as visitor:
+        lan.cluster.reboot(first)
+        assert lan.settled() == other(lan, first)
+    assert visitor.summary()["failed"] == {}
+
+
+def test_killed_keepalived_leaves_no_address_behind(lan: Lan) -> None:
+    first = lan.settled()
+    lan.set_availability(first, "pause")  # no new task cleans up
+    os.kill(pid_of(lan.cluster, first, SERVICE), signal.SIGKILL)
+    lan.holder_after(first)
+    lan.set_availability(first, "active")
+
+
+def test_holder_gives_way_while_its_traefik_hangs(lan: Lan) -> None:
+    first = lan.settled()
+    traefik = pid_of(lan.cluster, first, "shoal-ingress")
+    os.kill(traefik, signal.SIGSTOP)
+    try:
+        lan.holder_after(first)
+    finally:
+        os.kill(traefik, signal.SIGCONT)
+
+
+def test_last_node_that_can_hold_the_address_keeps_it_when_drained(lan: Lan) -> None:
+    holder = lan.settled()
+    spare = other(lan, holder)
+    lan.cluster.docker(
+        "m1", "service", "update", "-d", "--constraint-add", f"node.hostname!={spare}", SERVICE
+    )
+    eventually(lambda: lan.cluster.containers_on(spare, SERVICE), lambda left: not left)
+    lan.set_availability(holder, "drain")
+    eventually(
+        lambda: lan.cluster.docker("m1", "service", "ps", "--no-trunc", SERVICE),
+        lambda tasks: "until another node can take it" in tasks,
+    )
+    lan.await_site()
+    lan.cluster.docker(
+        "m1", "service", "update", "-d", "--constraint-rm", f"node.hostname!={spare}", SERVICE
+    )
+    lan.holder_after(holder)
+    lan.set_availability(holder, "active")
+
+
+def test_two_holders_are_a_problem_until_they_hear_each_other(lan: Lan) -> None:
+    holder = lan.settled()
+    spare, table = other(lan, holder), ("ip", "test")
+    chain = "{ chain in { type filter hook input priority 0; ip protocol 112 drop; }; }"
+    lan.on_host(spare, "nft", "table", *table, chain)
+    try:
+        eventually(
+            lambda: problems(lan), lambda text: "each hold the floating IP" in text, pause=2
+        )
+    finally:
+        lan.on_host(spare, "nft", "delete", "table", *table)
+    lan.settled()
+    lan.await_site()
+
+
+def test_address_moves_without_a_manager(lan: Lan) -> None:
+    first = lan.settled()
+    lan.cluster.sandbox("stop", "m1")
+    try:
+        os.kill(pid_of(lan.cluster, first, "shoal-ingress"), signal.SIGKILL)
+        lan.holder_after(first)
+        lan.await_site()
+    finally:
+        lan.cluster.sandbox("start", "m1")
+    lan.settled()
+
+
+def test_only_candidate_holds_the_address_until_the_ingress_is_off(lan: Lan) -> None:
+    holder = lan.settled()
+    spare = other(lan, holder)
+    with lan.request_in_flight():
+        lan.cluster.docker("m1", "node", "update", "--label-rm", "lan", spare)
+        eventually(lambda: lan.cluster.containers_on(spare, SERVICE), lambda left: not left)
+    lan.shoal("ingress", "off")
+    assert lan.holders() == []
+    assert f"is held by {holder}." in lan.shoal("ingress", "on")
+    lan.await_site()
+    assert "error" not in lan.cluster.docker("m1", "service", "logs", SERVICE, check=False)
+    lan.cluster.docker("m1", "node", "update", "--label-add", "lan=true", spare)
+    assert lan.settled() == holder
