@@ -2,23 +2,40 @@
 
 import argparse
 import sys
+from collections.abc import Sequence
 from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.node.drain_wait import DrainWait
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
 from shoal.model.api.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
+from shoal.model.formats.units import parse_duration
 from shoal.model.states import Availability
+
+_WAIT_SECONDS = 600.0
 
 
 def add_commands(commands: Subcommands) -> None:
     drain = commands.add_parser("drain", help="move a node's tasks to other nodes")
     drain.add_argument(
         "--dry-run", action="store_true", help="show the effects without draining"
+    )
+    drain.add_argument(
+        "--wait",
+        action="store_true",
+        help="return once the tasks run on other nodes; fail if some cannot",
+    )
+    drain.add_argument(
+        "--timeout",
+        type=_seconds,
+        metavar="DURATION",
+        help="wait at most this long, such as 90s (default with --wait: 10m)",
     )
     add_yes_argument(drain)
     activate = commands.add_parser("activate", help="let a node accept tasks again")
@@ -28,12 +45,22 @@ def add_commands(commands: Subcommands) -> None:
         command.set_defaults(action=partial(run_with_client, verb=action))
 
 
+def _seconds(text: str) -> float:
+    try:
+        return parse_duration(f"{text}s" if text.isdigit() else text) / 1e9
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+
+
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     path = NODE_FORECAST.path(id=arguments.node)
     forecast = await client.get(path, HostForecast, query={"event": "drain"})
     if forecast.services:
         print_table(("SERVICE", "TASKS", "EFFECT"), map(_row, forecast.services))
         sys.stdout.flush()
+    node = await inspect_node(client, arguments.node)
+    if node.manager_status and (note := quorum_note(node, await list_nodes(client))):
+        print(note, file=sys.stderr)
     warnings = [risk.warning for risk in forecast.risks]
     if warnings and has_terminal() and not (arguments.yes or arguments.dry_run):
         await confirm(warnings)
@@ -43,9 +70,33 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.dry_run:
         print("This was a dry run: nothing was changed.")
         return 0
+    waits = arguments.wait or arguments.timeout is not None
+    moves = DrainWait(client, node, {s.name for s in forecast.services if s.unplaced})
+    if waits:
+        await moves.note_tasks()
     await set_availability(client, arguments.node, Availability.DRAIN)
-    print(f"Draining {arguments.node}.")
+    print(f"Draining {arguments.node}.", flush=True)
+    if waits:
+        await moves.wait(_WAIT_SECONDS if arguments.timeout is None else arguments.timeout)
+        print(f"Drained {node.name}: its tasks run on other nodes.")
     return 0
+
+
+def quorum_note(manager: Node, nodes: Sequence[Node]) -> str:
+    """Say so if the quorum cannot spare a manager, since a drain often precedes a reboot."""
+    others = [node for node in nodes if node.manager_status and node.id != manager.id]
+    down = sorted(node.name for node in others if not node.is_ready)
+    if not manager.is_ready or len(others) - len(down) > (len(others) + 1) // 2:
+        return ""
+    if down:
+        why = f"{' and '.join(down)} {'is' if len(down) == 1 else 'are'} down"
+    else:
+        why = "the cluster has only two managers" if others else "it is the only manager"
+    return (
+        f"note: a reboot of {manager.name} would end the quorum,"
+        f" because {why}. Until {manager.name} is back, nothing could be changed and no task"
+        " would be replaced"
+    )
 
 
 async def _activate(client: Client, arguments: argparse.Namespace) -> int:

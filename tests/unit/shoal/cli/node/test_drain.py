@@ -1,0 +1,110 @@
+"""`shoal node drain`: waiting for the tasks, and the note on the quorum."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import aclosing, asynccontextmanager
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from shoal.cli.client.api import Client
+from shoal.cli.node import availability, drain_wait
+from shoal.model.changes import Update
+from shoal.model.errors import ClusterError
+from shoal.model.spec.task import Placement
+from shoal.model.states import NodeState, TaskState
+from tests.builders import make_service, make_spec, make_task
+from tests.unit.manager.api.control_loop import assigned, control_loop, report, until
+from tests.unit.manager.api.manager_api import MANAGER2, WORKER, Manager, manager_api, node_of
+from tests.unit.shoal.cli.node.test_guards import node_command
+
+
+@pytest.fixture(autouse=True)
+def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(drain_wait, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr(drain_wait, "_PENDING_SECONDS", 0.05)
+
+
+@asynccontextmanager
+async def web_on_worker(
+    directory: Path, placement: Placement | None = None
+) -> AsyncIterator[tuple[Manager, Client]]:
+    async with (
+        manager_api(directory) as (manager, _),
+        aclosing(Client("manager", str(directory / "manager.sock"))) as client,
+    ):
+        service = make_service("s" * 25, make_spec(placement=placement))
+        task = make_task("t" * 25, service, node=WORKER)
+        await manager.create(service)
+        await manager.create(task)
+        await report(manager, task, TaskState.RUNNING)
+        async with control_loop(manager):
+            yield manager, client
+
+
+async def drain(client: Client, *words: str) -> int | str:
+    try:
+        return await availability._drain(client, node_command("drain", *words))
+    except ClusterError as error:
+        return str(error)
+
+
+async def stop_old_task(manager: Manager) -> None:
+    (old,) = manager.memory.tasks_of_node(WORKER)
+    await until(manager, lambda: not manager.memory.task(old.id).wanted)
+    await report(manager, old, TaskState.SHUTDOWN)
+
+
+async def test_drain_waits_until_the_old_task_has_stopped_and_the_new_one_runs(
+    tmp_path: Path,
+) -> None:
+    async with web_on_worker(tmp_path) as (manager, client), asyncio.TaskGroup() as group:
+        failure = await drain(client, "w1", "--timeout", "50ms")
+        assert "web: its task has not stopped on w1" in failure
+        await stop_old_task(manager)
+        assert "web: its new task is assigned" in await drain(client, "w1", "--timeout", "50ms")
+        waiting = group.create_task(drain(client, "w1", "--wait"))
+        (new,) = await assigned(manager, "web", 1)
+        await report(manager, new, TaskState.RUNNING)
+        assert await waiting == 0
+
+
+async def test_drain_names_the_task_that_cannot_move_also_when_repeated(tmp_path: Path) -> None:
+    pinned = Placement(constraints=("node.hostname==w1",))
+    async with (
+        web_on_worker(tmp_path, pinned) as (manager, client),
+        asyncio.TaskGroup() as group,
+    ):
+        waiting = group.create_task(drain(client, "w1", "--wait"))
+        await stop_old_task(manager)
+        for failure in (await waiting, await drain(client, "w1", "--wait")):
+            assert failure.startswith("some tasks cannot move:\n  web: no suitable node")
+            assert "shoal node activate w1" in failure
+
+
+async def test_drain_fails_when_the_node_is_activated_meanwhile(tmp_path: Path) -> None:
+    async with web_on_worker(tmp_path) as (manager, client), asyncio.TaskGroup() as group:
+        waiting = group.create_task(drain(client, "w1", "--wait"))
+        await until(manager, lambda: manager.memory.node(WORKER).spec.availability == "drain")
+        await availability._activate(client, node_command("activate", "w1"))
+        assert "the drain has ended" in await waiting
+
+
+async def test_dry_run_says_when_a_reboot_would_end_the_quorum(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with (
+        manager_api(tmp_path) as (manager, _),
+        aclosing(Client("manager", str(tmp_path / "manager.sock"))) as client,
+    ):
+        await drain(client, "m1", "--dry-run")
+        assert "because the cluster has only two managers" in capsys.readouterr().err
+        await manager.create(node_of("m3" + "0" * 23, manager=True))
+        await drain(client, "m1", "--dry-run")
+        assert not capsys.readouterr().err
+        await manager.write(
+            Update(replace(manager.memory.node(MANAGER2), state=NodeState.DOWN))
+        )
+        await drain(client, "m1", "--dry-run")
+        assert "m1 would end the quorum, because m2 is down" in capsys.readouterr().err
