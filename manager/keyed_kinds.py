@@ -52,6 +52,7 @@ from shoal.model.ingress.certificates import (
     CertificateRenewal,
     IngressCA,
 )
+from shoal.model.ingress.dns_records import DnsAddresses, DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
@@ -216,6 +217,9 @@ KINDS = (
     Kind(ClusterPlugin, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
     Kind(IngressCA, Owner.CLUSTER, Lifetime.CUSTOM),  # root
     Kind(FloatingIP, Owner.CLUSTER, Lifetime.CUSTOM),  # settings
+    Kind(DnsZone, Owner.CLUSTER, Lifetime.CUSTOM),  # <zone>
+    Kind(DnsZoneState, Owner.CLUSTER, Lifetime.CUSTOM),  # <zone>
+    Kind(DnsAddresses, Owner.CLUSTER, Lifetime.CUSTOM),  # ingress
     Kind(MeshSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(MeshMember, Owner.CLUSTER, Lifetime.CUSTOM),  # <mesh address>
 )

@@ -1,0 +1,1 @@
+"""DNS records that follow the nodes, at the provider of a zone that an admin has connected."""
