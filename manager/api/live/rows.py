@@ -7,6 +7,8 @@ from manager.monitoring.problems.service_state import Standing, exit_code_of
 from manager.orchestration.orchestrator.rolling_update import next_deadline
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
 from manager.orchestration.orchestrator.update_rules import rule_of
+from manager.reboots.requests import why_needed
+from manager.reboots.status import reboot_state
 from manager.serving import is_down, shown_desired_state
 from manager.view import View, contact_address_of, public_addresses_of
 from shoal.model.api.host_usage import HostUsage
@@ -48,6 +50,8 @@ def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
         used_memory_bytes=_rounded(usage.used_memory_bytes, memory),
         disk_bytes=usage.disk_bytes,
         used_disk_bytes=_rounded(usage.disk_bytes - usage.free_disk_bytes, usage.disk_bytes),
+        reboot=reboot_state(view, node.id),
+        reboot_needed=why_needed(view, node.id),
     )
 
 

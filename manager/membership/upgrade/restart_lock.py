@@ -6,7 +6,7 @@ of the first version are used, since the running managers may be of any version.
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import NamedTuple
 
 import structlog
@@ -14,7 +14,7 @@ import structlog
 from manager.membership.port_probe import Probe, is_listening
 from manager.store import keys
 from manager.store.codec import decode
-from manager.store.kv import KV, CreateRevisionIs, Get, Put, RangeResult
+from manager.store.kv import KV, CreateRevisionIs, Get, LeaseNotFound, Put, RangeResult
 from manager.store.lease import HeldLease, LeaseSettings, grant
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import monotonic
@@ -29,6 +29,7 @@ PATIENCE_SECONDS = 180.0
 # The lease cannot be renewed while this host's own member restarts.
 _LEASE = LeaseSettings(ttl=120, renew_every=0.05, retry_every=0.01)
 _POLL_SECONDS = 1.0
+_FOR_REBOOT = b" (rolling reboot)"
 
 
 class _Manager(NamedTuple):
@@ -151,6 +152,45 @@ class RestartTurn:
         manager = decode(record[0].value, Node).manager if record else None
         serves = manager is not None and await self._is_listening(manager.addr)
         return _Manager(hostname, serves, session[0].mod_revision if session else 0)
+
+
+class RebootTurn:
+    """The restart lock, as the leader holds it for a manager that reboots.
+
+    The key's value tells it from a host's own lock, so the next leader takes it over.
+    """
+
+    def __init__(self, kv: KV) -> None:
+        self._kv = kv
+        self._may_hold = True
+
+    async def hold(self, hostname: str) -> str:
+        """Take or renew the lock. If another manager has it, return that one's name."""
+        key, self._may_hold = keys.RESTARTING_KEY, True
+        while True:
+            if not (found := (await self._kv.range(key)).kvs):
+                lease = await grant(self._kv, _LEASE)
+                put = Put(key, hostname.encode() + _FOR_REBOOT, lease.id)
+                if (await self._kv.txn((CreateRevisionIs(key, 0),), (put,))).succeeded:
+                    return ""
+                await lease.revoke()
+            elif not found[0].value.endswith(_FOR_REBOOT):
+                return found[0].value.decode()
+            else:
+                with suppress(LeaseNotFound):  # it has just expired
+                    await self._kv.lease_keepalive(found[0].lease)
+                    return ""
+                await asyncio.sleep(_POLL_SECONDS)
+
+    async def release(self) -> None:
+        """Release the lock if this or an earlier leader holds it."""
+        if not self._may_hold:
+            return
+        for found in (await self._kv.range(keys.RESTARTING_KEY)).kvs:
+            if found.value.endswith(_FOR_REBOOT):
+                with suppress(LeaseNotFound):
+                    await self._kv.lease_revoke(found.lease)
+        self._may_hold = False
 
 
 @asynccontextmanager

@@ -133,6 +133,8 @@ def print_overview(overview: NodeOverview, *, all_paths: bool = False) -> None:
 def _print_nodes(overview: NodeOverview) -> None:
     header = ["NODE", "ROLE", "STATE", "AVAILABILITY", "VERSION"]
     header += ("PUBLIC IP", "MESH IP") if overview.mesh else ("IP ADDRESS",)
+    has_reboots = any(node.reboot for node in overview.nodes)
+    header += ("REBOOT",) if has_reboots else ()
     inside = (
         {host.node_id: host.address for host in overview.mesh.hosts} if overview.mesh else {}
     )
@@ -143,7 +145,8 @@ def _print_nodes(overview: NodeOverview) -> None:
         if overview.mesh:
             addresses = (",".join(node.public_addresses), inside.get(node.id, ""))
         cells = (node.name, role, node.state, node.availability, node.release, *addresses)
-        rows.append([cell or _UNKNOWN for cell in cells])
+        reboot = (node.reboot,) if has_reboots else ()
+        rows.append([cell or _UNKNOWN for cell in (*cells, *reboot)])
     print_table(header, rows)
 
 

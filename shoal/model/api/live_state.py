@@ -29,7 +29,12 @@ class ClusterRow(FullJSON, frozen=True, kw_only=True):
 
 
 class NodeRow(FullJSON, frozen=True, kw_only=True):
-    """A node. `state` is `ready`, `disconnected`, `down` or `unknown`; unknown sizes are 0."""
+    """A node. `state` is `ready`, `disconnected`, `down` or `unknown`; unknown sizes are 0.
+
+    Attributes:
+        reboot: such as `reboot needed`, `rebooting` or `shutting down`; usually empty.
+        reboot_needed: why its machine needs a reboot.
+    """
 
     id: str
     name: str
@@ -51,6 +56,8 @@ class NodeRow(FullJSON, frozen=True, kw_only=True):
     used_memory_bytes: int
     disk_bytes: int
     used_disk_bytes: int
+    reboot: str = ""
+    reboot_needed: str = ""
 
 
 class RolloutRow(FullJSON, frozen=True, kw_only=True):

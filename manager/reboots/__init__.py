@@ -1,0 +1,1 @@
+"""The rolling reboot: restarts the machines under the nodes, one at a time."""

@@ -1,0 +1,199 @@
+"""The leader's controller of the rolling reboot."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from typing import Any
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from manager.agents import agent_http
+from manager.agents.connector import AgentConnector
+from manager.apps.specs.member_readiness import Presences
+from manager.membership.upgrade.restart_lock import RebootTurn
+from manager.reboots import schedule, turns
+from manager.reboots.requests import ended
+from manager.store.commit import Commit
+from manager.store.memory import Memory
+from manager.view import managers_in
+from shoal.common.clock import Clock, monotonic
+from shoal.common.engine_http.response_parser import parse_error
+from shoal.model.api.reboots import RebootOrder
+from shoal.model.api.shoal_routes import MACHINE_REBOOT
+from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.ids import IdSource, NodeID
+from shoal.model.reboots import (
+    AWAY_PHASES,
+    QUEUE,
+    SCHEDULE,
+    QueuedNode,
+    QueueState,
+    RebootPhase,
+    RebootSchedule,
+    RollingReboot,
+)
+from shoal.model.shutdowns import NodeShutdown
+
+_log = structlog.get_logger(__name__)
+
+POLL_SECONDS = 0.5
+ORDER_SECONDS = 10.0
+LATE_ORDER_SECONDS = 60.0
+"""How long a node stays marked after a queue has ended, if an order may be on its way."""
+_NEW_LEADER_SECONDS = 30.0
+_LONGEST_SLEEP = 60.0
+"""Maximum sleep, since the wall clock may change meanwhile."""
+
+SendOrder = Callable[[NodeID, str], Awaitable[None]]
+"""Has a node end the boot with this ID. Raises `FailedPrecondition` if it never will."""
+
+
+async def send_order(agents: AgentConnector, node: NodeID, boot_id: str) -> None:
+    content = msgspec.json.encode(RebootOrder(boot_id=boot_id))
+    status, body = await agent_http.ask(
+        "POST", agents, node, MACHINE_REBOOT.path(), content=content
+    )
+    if status >= 400:
+        # An agent answers 403 to a new manager that it has not heard of yet.
+        kind = Unavailable if status in (403, 503) else FailedPrecondition
+        raise kind(parse_error(status, body).message)
+
+
+class RebootTools(msgspec.Struct, frozen=True, kw_only=True):
+    """What the controller uses outside the store. `is_serving` probes a manager's address."""
+
+    leader: NodeID
+    clock: Clock
+    ids: IdSource
+    send_order: SendOrder
+    is_serving: Callable[[str], Coroutine[Any, Any, bool]]
+    turn: RebootTurn
+
+
+class RollingReboots:
+    """Carries out the queue, and begins those of the schedule."""
+
+    def __init__(self, memory: Memory, commit: Commit, tools: RebootTools) -> None:
+        self._memory = memory
+        self._commit = commit
+        self._tools = tools
+        self._presences = Presences(memory)
+        self._began = monotonic()
+        self._ordered: tuple[str, NodeID] | None = None
+        self._order_error = ""
+        self._left_since: dict[str, float] = {}
+
+    async def reconcile(self) -> float | None:
+        memory, tools = self._memory, self._tools
+        await self._write(*self._unmarkings())
+        await self._write(
+            *schedule.due_changes(memory, tools.leader, tools.clock.now(), tools.ids)
+        )
+        if (queue := memory.keyed(RollingReboot, QUEUE)) is not None and queue.is_running:
+            return 0.0 if await self._step(queue) else POLL_SECONDS
+        await tools.turn.release()
+        self._presences = Presences(memory)
+        if self._left_since or any(map(self._is_left, memory.all_keyed(NodeShutdown))):
+            return POLL_SECONDS
+        if (planned := memory.keyed(RebootSchedule, SCHEDULE)) is None:
+            return None
+        return min((planned.due_at - tools.clock.now()).total_seconds(), _LONGEST_SLEEP)
+
+    async def _step(self, queue: RollingReboot) -> bool:
+        """Take one step; return whether there was one. A queue that has changed conflicts."""
+        memory, tools, entry = self._memory, self._tools, queue.current
+        silent, restarting = set[NodeID](), ""
+        is_manager = entry is not None and entry.node_id in managers_in(memory)
+        if entry is not None and is_manager and entry.phase in AWAY_PHASES:
+            restarting = await tools.turn.hold(entry.name)
+        else:
+            await tools.turn.release()
+        if entry is not None and is_manager and entry.phase is not RebootPhase.REBOOTING:
+            silent = await self._silent_managers()
+        seen = turns.Observed(
+            now=tools.clock.now(),
+            leader=tools.leader,
+            presences=self._presences,
+            silent=silent,
+            restarting=restarting,
+            order_error=self._order_error,
+            is_settled=monotonic() - self._began >= _NEW_LEADER_SECONDS,
+        )
+        if changes := turns.advance(memory, queue, seen):
+            await self._write(*changes)
+        elif entry is not None and entry.phase is RebootPhase.REBOOTING:
+            await self._order(queue, entry)
+        return bool(changes)
+
+    async def _silent_managers(self) -> set[NodeID]:
+        async with asyncio.TaskGroup() as group:
+            probes = {
+                node: group.create_task(
+                    self._tools.is_serving(address), name=f"probe of {node}"
+                )
+                for node, address in managers_in(self._memory).items()
+            }
+        return {node for node, probe in probes.items() if not probe.result()}
+
+    async def _order(self, queue: RollingReboot, entry: QueuedNode) -> None:
+        """Send the order until it is confirmed. Its boot ID makes a repeated one harmless."""
+        mark = self._memory.keyed(NodeShutdown, entry.node_id)
+        if mark is None or mark.began_at or self._ordered == (queue.uid, entry.node_id):
+            self._order_error = ""
+            return
+        is_late = self._tools.clock.now() >= queue.deadline
+        if is_late or self._memory.keyed(RollingReboot, QUEUE) != queue:
+            return
+        try:
+            async with asyncio.timeout(ORDER_SECONDS):
+                await self._tools.send_order(entry.node_id, entry.boot_id)
+        except FailedPrecondition as error:
+            await self._stop_after_refusal(queue, entry, f"{entry.name} cannot reboot: {error}")
+        except (Unavailable, TimeoutError) as error:
+            self._order_error = str(error) or f"no response within {ORDER_SECONDS:g} s"
+        else:
+            _log.info("reboot ordered", node=entry.name)
+            self._ordered, self._order_error = (queue.uid, entry.node_id), ""
+
+    async def _stop_after_refusal(
+        self, queue: RollingReboot, entry: QueuedNode, why: str
+    ) -> None:
+        nodes = tuple(
+            replace(n, phase=RebootPhase.WAITING) if n is entry else n for n in queue.nodes
+        )
+        stopped = ended(
+            replace(queue, nodes=nodes), QueueState.STOPPED, why, self._tools.clock.now()
+        )
+        await self._write(Update(stopped))
+
+    def _is_left(self, mark: NodeShutdown) -> bool:
+        """Whether a mark is of a turn that has ended, and its machine does not shut down."""
+        queue = self._memory.keyed(RollingReboot, QUEUE)
+        is_owned = queue is not None and queue.is_running and _phase(queue, mark) in AWAY_PHASES
+        return mark.is_requested and mark.began_at is None and not is_owned
+
+    def _unmarkings(self) -> Iterator[Change]:
+        queue = self._memory.keyed(RollingReboot, QUEUE)
+        marks = list(filter(self._is_left, self._memory.all_keyed(NodeShutdown)))
+        self._left_since = {m.id: self._left_since.get(m.id, monotonic()) for m in marks}
+        for mark in marks:
+            has_no_order = (
+                queue is not None
+                and mark.created_at >= queue.created_at
+                and _phase(queue, mark) in (RebootPhase.WAITING, RebootPhase.MOVING)
+            )
+            if has_no_order or monotonic() - self._left_since[mark.id] >= LATE_ORDER_SECONDS:
+                yield Delete(mark)
+
+    async def _write(self, *changes: Change) -> None:
+        if changes:
+            outcome = await self._commit.commit([Group(changes, "rolling reboot")])
+            await self._memory.wait_for(outcome.revision)
+
+
+def _phase(queue: RollingReboot, mark: NodeShutdown) -> RebootPhase | None:
+    """Return the phase of a mark's node, if it is that node's turn."""
+    entry = queue.current
+    return entry.phase if entry and mark.id == NodeShutdown.id_for(entry.node_id) else None

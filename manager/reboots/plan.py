@@ -1,0 +1,87 @@
+"""Forecasts a rolling reboot by simulating the leader on a copy of the state."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+
+from manager.apps.plan.dry_run import Simulation
+from manager.apps.specs.member_readiness import Presences
+from manager.orchestration.orchestrator.slots import name_of
+from manager.reboots.obstacles import (
+    before_moves,
+    groups_on,
+    returns_after_reboot,
+    serves_elsewhere,
+)
+from manager.reboots.requests import boot_of, why_needed
+from manager.serving import gets_requests
+from manager.store.keyed_changes import put
+from manager.store.tables import Tables
+from manager.view import View, managers_in
+from shoal.model.api.reboots import PlannedReboot, RebootPlan
+from shoal.model.defaults import moves_start_first
+from shoal.model.ids import IdSource, NodeID
+from shoal.model.objects import Node, Service
+from shoal.model.shutdowns import NodeShutdown
+
+
+def reboot_plan(
+    today: Tables, nodes: Sequence[Node], leader: NodeID | None, now: datetime, ids: IdSource
+) -> RebootPlan:
+    """Forecast each node's reboot from the present placement of the tasks."""
+    managers, planned, warnings = len(managers_in(today)), [], list[str]()
+    for node in nodes:
+        later = _after_moves(today, node, now, ids)
+        services = _services_on(today, node.id)
+        stops = [s for s in services if not serves_elsewhere(later, s, node.id)]
+        restarts = [
+            service
+            for service in services
+            if service not in stops and not serves_elsewhere(today, service, node.id)
+            if not moves_start_first(service.spec)
+        ]
+        planned.append(
+            PlannedReboot(
+                id=node.id,
+                name=name_of(node),
+                role="leader" if node.id == leader else node.spec.role,
+                needed=why_needed(today, node.id),
+                stops=tuple(service.spec.name for service in stops),
+                restarts=tuple(service.spec.name for service in restarts),
+                loses_quorum=node.manager is not None and managers - 1 <= managers // 2,
+            )
+        )
+        warnings += _warnings(later, node)
+    waits_for = before_moves(today, nodes[0], Presences(today), now) if nodes else ""
+    return RebootPlan(
+        nodes=tuple(planned), managers=managers, warnings=tuple(warnings), waits_for=waits_for
+    )
+
+
+def _after_moves(today: Tables, node: Node, now: datetime, ids: IdSource) -> View:
+    mark = NodeShutdown(
+        id=NodeShutdown.id_for(node.id),
+        created_at=now,
+        boot_id=boot_of(today, node.id),
+        is_requested=True,
+    )
+    simulation = Simulation(today, now, ids)
+    simulation.run([put(today, mark)])
+    return simulation.view
+
+
+def _services_on(view: View, node: NodeID) -> list[Service]:
+    ids = {task.service_id for task in view.tasks_of_node(node) if gets_requests(view, task)}
+    return sorted(filter(None, map(view.service, ids)), key=lambda service: service.spec.name)
+
+
+def _warnings(later: View, node: Node) -> Iterator[str]:
+    name, staying = name_of(node), _services_on(later, node.id)
+    for group in groups_on(later, node.id):
+        if len(set(group.services) - {s.spec.name for s in staying}) < group.majority:
+            yield (
+                f"the members of {group.name} ({', '.join(group.services)}) have no majority"
+                f" while {name} reboots"
+            )
+    for service in staying:
+        if not returns_after_reboot(service):
+            yield f"the reboot of {name} ends the running task of {service.spec.name}"

@@ -1,0 +1,135 @@
+"""Begins and cancels a rolling reboot, and sets its schedule. Pure."""
+
+from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.capabilities import has_capability
+from manager.control.lookup import find_node
+from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.orchestrator.slots import name_of
+from manager.view import View, incarnation_of, machine_of
+from shoal.model.api.reboots import RebootRequest
+from shoal.model.capabilities import Capability
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.reboots import (
+    QUEUE,
+    SCHEDULE,
+    QueuedNode,
+    QueueState,
+    RebootSchedule,
+    RollingReboot,
+    Selection,
+)
+
+LIMIT = timedelta(minutes=15)
+"""For a node's moves, and again from its order until the services are ready."""
+
+
+def selection_of(request: RebootRequest) -> Selection:
+    given = {
+        Selection.NAMED: bool(request.nodes),
+        Selection.ALL: request.all,
+        Selection.NEEDED: request.needed,
+    }
+    if len(chosen := [selection for selection in given if given[selection]]) != 1:
+        raise InvalidArgument("choose the nodes by exactly one of Nodes, All and Needed")
+    return chosen[0]
+
+
+def why_needed(view: View, node: NodeID) -> str:
+    """Return why a node's machine needs a reboot; "" if it needs none."""
+    machine = machine_of(view, node)
+    return machine.reboot_needed if machine is not None else ""
+
+
+def rank(node: Node, leader: NodeID | None) -> tuple[bool, bool]:
+    """Sort workers first, and the leader last."""
+    return node.manager is not None, node.id == leader
+
+
+def chosen_nodes(
+    view: View, selection: Selection, names: Iterable[str], leader: NodeID | None
+) -> list[Node]:
+    """Return the nodes in their order; named ones keep theirs within a role."""
+    if selection is Selection.NAMED:
+        nodes = list({node.id: node for node in (find_node(view, n) for n in names)}.values())
+    else:
+        nodes = sorted(view.nodes(), key=name_of)
+    if selection is Selection.NEEDED:
+        nodes = [node for node in nodes if why_needed(view, node.id)]
+    return sorted(nodes, key=lambda node: rank(node, leader))
+
+
+def refusal(view: View, nodes: Sequence[Node]) -> str:
+    """Return why these nodes must not be rebooted, or "". Any manager may come to lead."""
+    needed = Capability.ROLLING_REBOOT
+    managers = [node for node in view.nodes() if node.manager is not None]
+    if old := {name_of(n) for n in (*managers, *nodes) if not has_capability(view, n, needed)}:
+        return (
+            f"{needed.wording} needs Shoal {needed.since} on these nodes and on all managers:"
+            f" upgrade {', '.join(sorted(old))}"
+        )
+    cluster = view.cluster()
+    locked = [name_of(node) for node in nodes if node.manager is not None]
+    if locked and cluster is not None and cluster.spec.encryption_config.auto_lock_managers:
+        return (
+            f"autolock is on, so {', '.join(locked)} would come back locked. Name only workers."
+            " Reboot each manager with `sudo reboot`, and then run `docker swarm unlock` on it"
+        )
+    return ""
+
+
+def check_nodes(view: View, nodes: Sequence[Node]) -> None:
+    if why := refusal(view, nodes):
+        raise FailedPrecondition(why)
+
+
+def new_queue(
+    view: View, selection: Selection, nodes: Sequence[Node], uid: str, now: datetime
+) -> RollingReboot:
+    return RollingReboot(
+        id=RollingReboot.id_for(QUEUE),
+        created_at=now,
+        updated_at=now,
+        uid=uid,
+        incarnation=incarnation_of(view),
+        selection=selection,
+        nodes=tuple(
+            QueuedNode(node_id=node.id, name=name_of(node), boot_id=boot_of(view, node.id))
+            for node in nodes
+        ),
+        since=now,
+        deadline=now + LIMIT,
+    )
+
+
+def boot_of(view: View, node: NodeID) -> str:
+    machine = machine_of(view, node)
+    return machine.boot_id if machine is not None else ""
+
+
+def ended(queue: RollingReboot, state: QueueState, why: str, now: datetime) -> RollingReboot:
+    return replace(queue, state=state, message=why, healthy=(), updated_at=now)
+
+
+def new_schedule(view: View, request: RebootRequest, now: datetime) -> RebootSchedule:
+    """Return the schedule that a user asks for. With `needed`, any node may get its turn."""
+    selection = selection_of(request)
+    if why := why_no_schedule(request.cron, now):
+        raise InvalidArgument(why, field="Cron")
+    is_named = selection is Selection.NAMED
+    nodes = chosen_nodes(view, selection if is_named else Selection.ALL, request.nodes, None)
+    check_nodes(view, nodes)
+    return RebootSchedule(
+        id=RebootSchedule.id_for(SCHEDULE),
+        created_at=now,
+        updated_at=now,
+        cron=request.cron.strip(),
+        selection=selection,
+        nodes={node.id: name_of(node) for node in nodes} if is_named else {},
+        due_at=next_run(request.cron, now) or now,
+    )

@@ -1,0 +1,65 @@
+"""Begins the rolling reboots of the schedule. Pure."""
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.orchestration.orchestrator.cron_jobs import next_run
+from manager.orchestration.orchestrator.slots import name_of
+from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
+from manager.store.keyed_changes import put
+from manager.view import View, awaits_take_over
+from shoal.model.changes import Change, Update
+from shoal.model.ids import IdSource, NodeID
+from shoal.model.reboots import (
+    CANCEL_COMMAND,
+    QUEUE,
+    SCHEDULE,
+    QueueState,
+    RebootSchedule,
+    RollingReboot,
+)
+from shoal.model.take_over import TAKE_OVER_COMMAND
+
+WINDOW = timedelta(hours=1)
+"""A run that no leader has begun by then is left out: its time was chosen for low traffic."""
+
+
+def why_paused(view: View) -> str:
+    """Return why the schedule begins no reboot, or ""."""
+    if awaits_take_over(view):
+        return f"this cluster was created from a backup; `{TAKE_OVER_COMMAND}` resumes it"
+    queue = view.keyed(RollingReboot, QUEUE)
+    if queue is not None and queue.state is QueueState.STOPPED:
+        return f"the last rolling reboot has stopped; `{CANCEL_COMMAND}` resumes the schedule"
+    return ""
+
+
+def due_changes(view: View, leader: NodeID, now: datetime, ids: IdSource) -> Iterator[Change]:
+    """Yield the schedule's next time once it is due, and the queue of this run."""
+    schedule = view.keyed(RebootSchedule, SCHEDULE)
+    if schedule is None or now < schedule.due_at:
+        return
+    due_at = next_run(schedule.cron, now) or now + timedelta(days=365)
+    yield Update(replace(schedule, due_at=due_at, updated_at=now))
+    cluster, last = view.cluster(), view.keyed(RollingReboot, QUEUE)
+    is_of_backup = cluster and cluster.forced_at and schedule.due_at <= cluster.forced_at
+    if is_of_backup or now > schedule.due_at + WINDOW:
+        return
+    if why_paused(view) or (last is not None and last.is_running):
+        return
+    if nodes := chosen_nodes(view, schedule.selection, _named(view, schedule), leader):
+        queue = new_queue(view, schedule.selection, nodes, ids.new(), now)
+        if why := refusal(view, nodes):
+            queue = ended(queue, QueueState.STOPPED, why, now)
+        yield put(view, replace(queue, is_scheduled=True))
+
+
+def _named(view: View, schedule: RebootSchedule) -> Iterator[NodeID]:
+    """A node that was replaced, or created anew from a backup, is found by its name."""
+    for node_id, name in schedule.nodes.items():
+        if view.node(node_id) is not None:
+            yield node_id
+        else:
+            yield from (node.id for node in view.nodes() if name_of(node) == name)

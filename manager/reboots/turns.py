@@ -1,0 +1,217 @@
+"""Takes the queue's current node through the phases of its turn. Pure.
+
+Each step is one write, which depends only on the stored queue and the cluster's state. A new
+leader therefore continues where the old one was.
+"""
+
+from collections.abc import Collection
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.apps.specs.member_readiness import Presences
+from manager.ingress.dns.presence import dns_presence
+from manager.orchestration.orchestrator.shutdowns import moves_are_done
+from manager.reboots import obstacles
+from manager.reboots.requests import LIMIT, boot_of, ended, rank, refusal, why_needed
+from manager.serving import is_down
+from manager.view import View, incarnation_of, is_shutting_down
+from shoal.model.changes import Change, Create, Update
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+from shoal.model.reboots import (
+    AWAY_PHASES,
+    ENDED_PHASES,
+    QueuedNode,
+    QueueState,
+    RebootPhase,
+    RollingReboot,
+    Selection,
+)
+from shoal.model.shutdowns import NodeShutdown
+
+WAITING_LIMIT = timedelta(hours=1)
+LEAST_RECOVERY = timedelta(minutes=2)
+"""The services' time if the node returns just before the limit."""
+SETTLING = timedelta(seconds=3)
+"""For all nodes to route around a marked node, and for a returned one to report its tasks."""
+_LATE = timedelta(minutes=5)
+"""After a longer outage or a downgrade of the managers, nobody expects a reboot any more."""
+_ORDERED = (RebootPhase.REBOOTING, RebootPhase.RECOVERING)
+_NAMED = 5
+_Changes = tuple[Change, ...]
+
+
+class Observed(Struct, frozen=True, kw_only=True):
+    """What the controller knows besides the store.
+
+    Attributes:
+        silent: the managers that do not serve; only probed in a manager's turn.
+        restarting: the other manager that holds the restart lock.
+        order_error: why the node's agent has not confirmed the order.
+        is_settled: this leader has led long enough to have heard from the nodes.
+    """
+
+    now: datetime
+    leader: NodeID
+    presences: Presences
+    silent: Collection[NodeID] = ()
+    restarting: str = ""
+    order_error: str = ""
+    is_settled: bool = True
+
+
+def advance(view: View, queue: RollingReboot, seen: Observed) -> _Changes:
+    """Return the next step of a running queue; nothing while it waits as before."""
+    if queue.incarnation != incarnation_of(view):
+        why = "the cluster was restored or recovered since it began"
+        return (Update(ended(queue, QueueState.CANCELLED, why, seen.now)),)
+    if (entry := queue.current) is None:
+        return (Update(ended(queue, QueueState.FINISHED, "", seen.now)),)
+    is_ending = entry is queue.nodes[-1] and entry.phase in _ORDERED
+    if seen.now > queue.deadline + _LATE and not is_ending:
+        why = f"in the turn of {entry.name}, no leader could continue it in time"
+        return (Update(ended(queue, QueueState.STOPPED, why, seen.now)),)
+    if entry.phase is RebootPhase.QUEUED:
+        return (Update(_with_next_turn(view, queue, seen)),)
+    if (node := view.node(entry.node_id)) is None:
+        return (Update(_entering(queue, RebootPhase.REMOVED, seen.now)),)
+    return _Turn(view, queue, entry, node, seen).step()
+
+
+def _with_next_turn(view: View, queue: RollingReboot, seen: Observed) -> RollingReboot:
+    """Roles and the leader may have changed since the queue began."""
+
+    def position(entry: QueuedNode) -> tuple[bool, ...]:
+        node = view.node(entry.node_id)
+        return (
+            ()
+            if entry.phase in ENDED_PHASES
+            else (True, *(rank(node, seen.leader) if node else ()))
+        )
+
+    ordered = replace(queue, nodes=tuple(sorted(queue.nodes, key=position)))
+    return _entering(ordered, RebootPhase.WAITING, seen.now, WAITING_LIMIT)
+
+
+def _entering(
+    queue: RollingReboot, phase: RebootPhase, now: datetime, limit: timedelta = LIMIT
+) -> RollingReboot:
+    current = queue.current
+    nodes = tuple(replace(n, phase=phase) if n is current else n for n in queue.nodes)
+    return replace(
+        queue, nodes=nodes, since=now, deadline=now + limit, message="", updated_at=now
+    )
+
+
+class _Turn:
+    def __init__(
+        self, view: View, queue: RollingReboot, entry: QueuedNode, node: Node, seen: Observed
+    ) -> None:
+        self._view = view
+        self._queue = queue
+        self._entry = entry
+        self._node = node
+        self._seen = seen
+        self._now = seen.now
+
+    def step(self) -> _Changes:
+        entry, boot = self._entry, boot_of(self._view, self._node.id)
+        if entry.phase is RebootPhase.RECOVERING:
+            return self._recover()
+        if boot and entry.boot_id and boot != entry.boot_id:
+            left = self._queue.deadline - self._now if entry.phase in AWAY_PHASES else LIMIT
+            return self._enter(RebootPhase.RECOVERING, max(left, LEAST_RECOVERY))
+        if entry.phase is RebootPhase.REBOOTING:
+            is_still_up = obstacles.is_up(self._node) and self._seen.order_error
+            cause = f" (its agent has not taken the order: {self._seen.order_error})"
+            return self._wait(f"{entry.name} to boot again{cause if is_still_up else ''}")
+        if why := refusal(self._view, [self._node]):
+            return (Update(ended(self._queue, QueueState.STOPPED, why, self._now)),)
+        return self._begin(boot) if entry.phase is RebootPhase.WAITING else self._move()
+
+    def _begin(self, boot: str) -> _Changes:
+        view, node, now = self._view, self._node, self._now
+        if self._queue.selection is Selection.NEEDED and not why_needed(view, node.id):
+            return self._enter(RebootPhase.NOT_NEEDED)
+        if what := (
+            obstacles.before_moves(view, node, self._seen.presences, now)
+            or obstacles.silent_manager(view, self._seen.silent)
+            or ("" if boot else f"node {self._entry.name} to report its boot")
+        ):
+            return self._wait(what)
+        entry = replace(self._entry, boot_id=boot)
+        queue = replace(
+            self._queue,
+            nodes=tuple(entry if n is self._entry else n for n in self._queue.nodes),
+            healthy=obstacles.healthy_services(view),
+        )
+        mark = NodeShutdown(
+            id=NodeShutdown.id_for(node.id),
+            created_at=now,
+            updated_at=now,
+            boot_id=boot,
+            is_requested=True,
+        )
+        return Update(_entering(queue, RebootPhase.MOVING, now)), Create(mark)
+
+    def _move(self) -> _Changes:
+        view, node, seen = self._view, self._node, self._seen
+        is_needed = any(map(is_down, view.nodes()))  # for the tasks of another node
+        if is_needed or not is_shutting_down(view, node.id):
+            return self._enter(RebootPhase.WAITING, WAITING_LIMIT)
+        if what := (
+            self._unfinished_moves()
+            or obstacles.before_order(view, node, seen.presences, self._now)
+            or obstacles.silent_manager(view, seen.silent)
+            or (seen.restarting and f"manager {seen.restarting}, which is restarting")
+        ):
+            return self._wait(what)
+        if (dns := dns_presence(view, node.id, self._now)) and not dns.is_only_entry:
+            if dns.cached_until is not None and dns.cached_until >= self._queue.deadline:
+                return (Update(replace(self._queue, deadline=dns.cached_until + LIMIT)),)
+            return self._wait(f"visitors to leave {self._entry.name}: {dns.reason}")
+        if self._is_settling():
+            return ()
+        return self._enter(RebootPhase.REBOOTING)
+
+    def _unfinished_moves(self) -> str:
+        if moves_are_done(self._view, self._node.id):
+            return ""
+        tasks = self._view.tasks_of_node(self._node.id)
+        names = sorted({t.service_spec.name for t in tasks if t.moves and not t.ended})
+        return f"{first_names(names, _NAMED) or 'the tasks'} to move to other nodes"
+
+    def _recover(self) -> _Changes:
+        view, node = self._view, self._node
+        if not obstacles.is_up(node) or is_shutting_down(view, node.id):
+            return self._wait(f"node {self._entry.name} to be ready")
+        if what := obstacles.silent_manager(
+            view, {node.id}.intersection(self._seen.silent)
+        ) or obstacles.unready_services(view, self._queue.healthy):
+            return self._wait(what)
+        if self._is_settling():
+            return ()
+        return (
+            Update(replace(_entering(self._queue, RebootPhase.DONE, self._now), healthy=())),
+        )
+
+    def _is_settling(self) -> bool:
+        return abs(self._now - self._queue.since) < SETTLING  # a leader's clock may be behind
+
+    def _enter(self, phase: RebootPhase, limit: timedelta = LIMIT) -> _Changes:
+        return (Update(_entering(self._queue, phase, self._now, limit)),)
+
+    def _wait(self, what: str) -> _Changes:
+        queue, now = self._queue, self._now
+        if now >= queue.deadline and self._seen.is_settled:
+            minutes = round((now - queue.since) / timedelta(minutes=1))
+            why = f"in the turn of {self._entry.name}, it waited {minutes} minutes for {what}"
+            return (Update(ended(queue, QueueState.STOPPED, why, now)),)
+        return (
+            ()
+            if what == queue.message
+            else (Update(replace(queue, message=what, updated_at=now)),)
+        )

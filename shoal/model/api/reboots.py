@@ -1,0 +1,104 @@
+"""The routes of the rolling reboot.
+
+GET    /shoal/v1/reboots             RebootStatus
+POST   /shoal/v1/reboots/plan        RebootRequest -> RebootPlan; changes nothing
+POST   /shoal/v1/reboots             RebootRequest -> RebootStatus, with the new queue
+POST   /shoal/v1/reboots/cancel      -> RebootStatus
+POST   /shoal/v1/reboots/schedule    RebootRequest with `Cron` -> RebootStatus
+DELETE /shoal/v1/reboots/schedule    -> RebootStatus
+POST   /shoal/v1/machine/reboot      RebootOrder, from the leader to an agent
+
+States, phases and selections have the values of `shoal.model.reboots`.
+"""
+
+from datetime import datetime
+
+from shoal.model.formats.json_names import FullJSON
+
+
+class RebootRequest(FullJSON, frozen=True, kw_only=True):
+    """Chooses nodes by exactly one of `nodes` (names or IDs), `all` and `needed`."""
+
+    nodes: tuple[str, ...] = ()
+    all: bool = False
+    needed: bool = False
+    cron: str = ""
+
+
+class RebootOrder(FullJSON, frozen=True, kw_only=True):
+    """Reboots a machine, unless the boot with this ID has ended already."""
+
+    boot_id: str
+
+
+class PlannedReboot(FullJSON, frozen=True, kw_only=True):
+    """What one node's reboot would do, if it began now.
+
+    Attributes:
+        needed: why its machine needs a reboot; empty if it needs none.
+        stops: the services that have no task until the node is back.
+        restarts: those that have none for a moment, while their task moves.
+        loses_quorum: the other managers are too few for a quorum, even if all of them are up.
+    """
+
+    id: str
+    name: str
+    role: str
+    needed: str = ""
+    stops: tuple[str, ...] = ()
+    restarts: tuple[str, ...] = ()
+    loses_quorum: bool = False
+
+
+class RebootPlan(FullJSON, frozen=True, kw_only=True):
+    """The nodes in their order. `waits_for` is what holds back the first one."""
+
+    nodes: tuple[PlannedReboot, ...]
+    managers: int
+    warnings: tuple[str, ...] = ()
+    waits_for: str = ""
+
+
+class RebootRow(FullJSON, frozen=True, kw_only=True):
+    """A node of the queue. `needed` is why its machine needs a reboot at present."""
+
+    id: str
+    name: str
+    phase: str
+    needed: str = ""
+
+
+class RebootQueue(FullJSON, frozen=True, kw_only=True):
+    """The running or last rolling reboot.
+
+    Attributes:
+        message: what it waits for, or why it has stopped or was cancelled.
+        deadline: when it stops unless the current node gets further; None once it has ended.
+    """
+
+    id: str
+    state: str
+    selection: str
+    is_scheduled: bool
+    nodes: tuple[RebootRow, ...]
+    message: str
+    started_at: datetime
+    updated_at: datetime
+    deadline: datetime | None
+
+
+class ScheduledReboots(FullJSON, frozen=True, kw_only=True):
+    """The schedule. `paused` says why it begins no reboot at present."""
+
+    cron: str
+    selection: str
+    nodes: tuple[str, ...]
+    due_at: datetime
+    paused: str = ""
+
+
+class RebootStatus(FullJSON, frozen=True, kw_only=True):
+    """The state of the rolling reboot."""
+
+    queue: RebootQueue | None = None
+    schedule: ScheduledReboots | None = None

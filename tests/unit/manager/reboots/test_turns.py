@@ -1,0 +1,263 @@
+"""What a node's turn waits for, what the schedule begins, and the problems."""
+
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from manager.apps.specs.member_readiness import Presences
+from manager.backup.take_over import paused_work
+from manager.ingress.dns.presence import DnsPresence
+from manager.monitoring.problems.reboots import reboot_problems
+from manager.reboots import requests, schedule, turns
+from manager.reboots.plan import reboot_plan
+from manager.reboots.status import reboot_state
+from manager.store.tables import Tables
+from shoal.model.api.reboots import RebootRequest
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.member_label import CLUSTER_LABEL
+from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.changes import Decision, Group
+from shoal.model.errors import FailedPrecondition
+from shoal.model.objects import ManagerInfo, UpdateStatus
+from shoal.model.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, Selection
+from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
+from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown, Stage
+from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig
+from shoal.model.spec.service import UpdateConfig
+from shoal.model.spec.task import Placement
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.states import NodeRole, NodeState, TaskState, UpdateState
+from shoal.model.take_over import PENDING, PendingTakeOver
+from tests.builders import (
+    Ids,
+    at,
+    make_cluster,
+    make_node,
+    make_service,
+    make_spec,
+    make_task,
+    settle,
+    tables,
+    with_plugins,
+)
+
+DAY = 86_400
+
+
+def machine(node: str, boot: str = "old", needed: str = "") -> NodeMachine:
+    report = MachineReport(boot_id=boot, reboot_needed=needed, reboot_needed_since=at(0))
+    return NodeMachine(id=NodeMachine.id_for(node), report=report)
+
+
+def cluster(*more) -> Tables:
+    manager = make_node("m1", role=NodeRole.MANAGER, manager=ManagerInfo(addr="m1"))
+    nodes = [
+        with_plugins(n, OWN_CAPABILITIES) for n in (manager, *map(make_node, ("w1", "w2")))
+    ]
+    return tables(make_cluster(), *nodes, *(machine(node.id) for node in nodes), *more)
+
+
+def begin(view: Tables, *names: str, selection: Selection = Selection.NAMED) -> None:
+    nodes = requests.chosen_nodes(view, selection, names, "m1")
+    view.put(requests.new_queue(view, selection, nodes, "q", at(100)))
+
+
+def run(view: Tables, seconds: float) -> RollingReboot:
+    """Take all steps that are possible at a time."""
+    seen = turns.Observed(now=at(seconds), leader="m1", presences=Presences(view))
+    while (queue := view.keyed(RollingReboot, QUEUE)).is_running:
+        if not (changes := turns.advance(view, queue, seen)):
+            break
+        settle(view, Decision(groups=(Group(changes),)))
+    return queue
+
+
+def members(*nodes: str) -> list:
+    labels = {APP_LABEL: "shop", CLUSTER_LABEL: "db"}
+    services = [
+        make_service(f"s{n}", make_spec(name=f"shop_db{n}", labels=labels))
+        for n in range(len(nodes))
+    ]
+    return [*services, *(make_task(f"t{n}", s, node=nodes[n]) for n, s in enumerate(services))]
+
+
+def volume(*current: str) -> ReplicatedVolume:
+    record = VolumeRecord(
+        name="data",
+        uid="u",
+        epoch=1,
+        phase=Phase.REPLICATED,
+        primary="w1",
+        copies=("w1", "w2"),
+        current=current,
+    )
+    return ReplicatedVolume(id=ReplicatedVolume.id_for("data"), record=record, incarnation=1)
+
+
+@pytest.mark.parametrize(
+    ("obstacle", "words"),
+    [
+        (make_node("w3", state=NodeState.DOWN), "node host-w3, which is down"),
+        (make_node("w3", session=False), "node host-w3, which does not respond"),
+        (make_node("w3", role=NodeRole.MANAGER), "node host-w3 to become a manager"),
+        (
+            NodeShutdown(id=NodeShutdown.id_for("w2"), boot_id="old"),
+            "node host-w2, which is shu",
+        ),
+        (volume("w1"), "two current copies of volume data"),
+        (
+            VolumeHold(id="volume-hold/h", volumes=("v",), until=at(DAY)),
+            "the transfer of volume v",
+        ),
+        (
+            make_service(
+                update_status=UpdateStatus(state=UpdateState.UPDATING, started_at=at(0))
+            ),
+            "the update of service web",
+        ),
+    ],
+)
+def test_turn_shows_what_it_waits_for_and_stops_after_an_hour(obstacle, words: str) -> None:
+    view = cluster(obstacle)
+    begin(view, "w1")
+    queue = run(view, 100)
+    assert queue.current.phase is RebootPhase.WAITING
+    assert queue.message.startswith(words)
+    assert reboot_state(view, "w1") == "reboot queued"
+    assert run(view, 100 + 3600).state is QueueState.STOPPED
+    (problem,) = reboot_problems(view, at(DAY))
+    assert words in problem.reason
+    assert problem.actions[0].command == "shoal node reboot host-w1"
+
+
+def test_turn_begins_once_a_volume_has_two_current_copies() -> None:
+    view = cluster(volume("w1", "w2"))
+    begin(view, "m1")
+    assert run(view, 100).current.phase is RebootPhase.MOVING
+    assert reboot_state(view, "m1") == "rebooting"
+
+
+def test_turn_waits_until_the_previous_member_has_rejoined() -> None:
+    view = cluster(*members("w1", "w2", "m1"))
+    view.put(make_task("t1", view.service("s1"), node="w2", state=TaskState.STARTING))
+    begin(view, "w1")
+    assert run(view, 100).message == "shop_db1 to rejoin the other members of db"
+    view.put(make_task("t1", view.service("s1"), node="w2", since=110))
+    assert run(view, 111).current.phase is RebootPhase.WAITING
+    assert run(view, 141).current.phase is RebootPhase.MOVING
+
+
+def test_node_that_fails_during_the_moves_sends_the_turn_back() -> None:
+    view = cluster()
+    begin(view, "w1")
+    run(view, 100)
+    view.put(replace(view.node("w2"), state=NodeState.DOWN, session=None))
+    assert run(view, 110).current.phase is RebootPhase.WAITING
+
+
+def test_turn_ends_when_the_services_that_were_healthy_are_ready_again() -> None:
+    web, broken = make_service(), make_service("s2", make_spec(name="broken"))
+    view = cluster(web, broken, make_task("t1", web, node="w2"))
+    begin(view, "w1")
+    assert run(view, 100).message == "the tasks to move to other nodes"
+    view.put(replace(view.keyed(NodeShutdown, "w1"), stage=Stage.MOVED))
+    assert run(view, 110).current.phase is RebootPhase.REBOOTING
+    view.put(machine("w1", "new"))
+    view.drop(NodeShutdown.id_for("w1"))
+    view.put(make_task("t1", web, node="w2", state=TaskState.STARTING))
+    assert run(view, 200).message == "service web to be ready again"
+    view.put(make_task("t1", web, node="w2"))
+    assert run(view, 210).state is QueueState.FINISHED
+
+
+def test_queue_that_no_leader_has_continued_in_time_reboots_nothing() -> None:
+    view = cluster()
+    begin(view, "w1")
+    assert run(view, DAY).state is QueueState.STOPPED
+    assert not view.all_keyed(NodeShutdown)
+
+
+def test_order_waits_until_resolvers_have_forgotten_the_node(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    cached = DnsPresence(reason="it is cached", cached_until=at(3700))
+    monkeypatch.setattr(
+        turns, "dns_presence", lambda *given: cached if given[2] < at(3700) else None
+    )
+    view = cluster()
+    begin(view, "w1")
+    run(view, 100)
+    view.put(replace(view.keyed(NodeShutdown, "w1"), stage=Stage.MOVED))
+    for seconds in (110, 3699):
+        assert run(view, seconds).message == "visitors to leave host-w1: it is cached"
+    assert run(view, 3700).current.phase is RebootPhase.REBOOTING
+
+
+def test_queue_passes_over_nodes_that_were_removed_or_rebooted_meanwhile() -> None:
+    view = cluster(*(machine(node, needed="a kernel") for node in ("m1", "w1", "w2")))
+    begin(view, selection=Selection.NEEDED)
+    assert reboot_state(view, "w1") == "reboot needed, queued"
+    view.drop("w1")
+    view.put(machine("w2", "new"))
+    view.put(machine("m1"))
+    run(view, 100)
+    phases = [node.phase for node in run(view, 110).nodes]
+    assert phases == [RebootPhase.REMOVED, RebootPhase.DONE, RebootPhase.NOT_NEEDED]
+
+
+def test_managers_with_autolock_and_old_nodes_are_refused() -> None:
+    locked = ClusterSpec(encryption_config=EncryptionConfig(auto_lock_managers=True))
+    view = cluster(make_cluster(spec=locked), make_node("old"))
+    requests.check_nodes(view, [view.node("w1")])
+    with pytest.raises(FailedPrecondition, match="host-m1 would come back locked"):
+        requests.check_nodes(view, [view.node("m1")])
+    with pytest.raises(FailedPrecondition, match="upgrade host-old"):
+        requests.check_nodes(view, [view.node("old")])
+    view.put(make_node("m2", role=NodeRole.MANAGER, manager=ManagerInfo(addr="m2")))
+    begin(view, "w1")
+    assert run(view, 100).message.endswith("upgrade host-m2")
+
+
+def scheduled(view: Tables, seconds: float) -> RollingReboot | None:
+    view.put(requests.new_schedule(view, RebootRequest(all=True, cron="0 4 * * *"), at(0)))
+    changes = tuple(schedule.due_changes(view, "m1", at(seconds), Ids()))
+    assert not changes or changes[0].object.due_at == at(4 * 3600) + timedelta(days=1)
+    return changes[1].object if changes[1:] else None
+
+
+def test_schedule_begins_a_queue_only_within_an_hour_of_its_time() -> None:
+    assert scheduled(cluster(), 4 * 3600 - 1) is None
+    assert [node.node_id for node in scheduled(cluster(), 4 * 3600).nodes] == ["w1", "w2", "m1"]
+    assert scheduled(cluster(), 5 * 3600 + 1) is None
+    assert scheduled(cluster(make_cluster(forced_at=at(4 * 3600 + 5))), 4 * 3600 + 9) is None
+
+
+def test_schedule_is_paused_until_the_take_over_and_after_a_stop() -> None:
+    view = cluster(PendingTakeOver(id=PendingTakeOver.id_for(PENDING), backup_taken_at=at(0)))
+    assert scheduled(view, 4 * 3600) is None
+    assert paused_work(view) == ["scheduled reboots"]
+    view = cluster()
+    begin(view, "w1")
+    view.put(replace(view.keyed(RollingReboot, QUEUE), state=QueueState.STOPPED))
+    assert scheduled(view, 4 * 3600) is None
+
+
+def test_reboot_that_is_needed_for_a_week_is_a_problem() -> None:
+    view = cluster(machine("w1", needed="a kernel"))
+    assert not list(reboot_problems(view, at(7 * DAY - 1)))
+    (problem,) = reboot_problems(view, at(7 * DAY))
+    assert (problem.title, problem.severity) == ("Node host-w1 needs a reboot", "warning")
+
+
+def test_plan_names_the_services_that_stop_or_restart_and_a_lost_majority() -> None:
+    pinned = Placement(constraints=("node.id==w1",))
+    services = [
+        make_service("a", make_spec(name="pinned", placement=pinned)),
+        make_service("b", make_spec(name="plain")),
+        make_service("c", make_spec(name="smooth", update=UpdateConfig(order="start-first"))),
+    ]
+    view = cluster(*services, *(make_task(f"t{s.id}", s, node="w1") for s in services))
+    w1, m1 = reboot_plan(view, [view.node("w1"), view.node("m1")], "m1", at(100), Ids()).nodes
+    assert (w1.stops, w1.restarts, w1.loses_quorum) == (("pinned",), ("plain",), False)
+    assert (m1.role, m1.stops, m1.loses_quorum) == ("leader", (), True)
