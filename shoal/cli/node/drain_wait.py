@@ -14,6 +14,7 @@ from shoal.model.api import docker_routes
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.units import go_duration
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.states import Availability
 
 POLL_SECONDS = 0.5
@@ -138,7 +139,8 @@ class DrainWait:
         ]
 
     def _of_slot(self, slot: _Slot, tasks: Sequence[_Task], is_down: bool) -> Iterator[_Delay]:
-        name = self._names[slot.service_id]
+        if (name := self._names[slot.service_id]) == PROXY_SERVICE:
+            return  # idle connections of visitors keep it for minutes
         own = [t for t in tasks if t.node_id == self._node.id and t.status.state in _ALIVE]
         if any(task.desired_state in _WANTED for task in own) or (own and not is_down):
             self._slots.add(slot)
