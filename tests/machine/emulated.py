@@ -96,7 +96,16 @@ class Machine(Shell):
 
     def _boot_anew(self, order: str) -> None:
         self._shell(order, self.patience)  # the connection may drop as the machine stops
-        self._process.wait(self.patience)
+        self.await_reboot()
+
+    def await_reboot(self, unless: Callable[[], bool] = lambda: False) -> None:
+        """Wait until the machine resets itself, and boot it again."""
+        deadline = time.monotonic() + self.patience
+        while self._process.poll() is None:
+            if unless():
+                return
+            assert time.monotonic() < deadline, "the machine has not reset itself"
+            time.sleep(0.1)
         self._hang_up()
         self._process = self._switch_on()
         self.await_boot()
