@@ -26,6 +26,7 @@ from agent.api.listeners.managers_api import ManagersApi
 from agent.api.listeners.read_only_socket import ReadOnlyApi
 from agent.api.listeners.tcp_access import TcpAccess
 from agent.api.listeners.unix_sockets import ListeningSockets
+from agent.api.machine import MachineHandlers
 from agent.api.mesh import MeshHandlers
 from agent.api.observability import observe_host
 from agent.api.quorum import QuorumHandlers
@@ -38,6 +39,7 @@ from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
+from agent.cluster.machine_reboot import reboot_machine
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
@@ -190,6 +192,7 @@ async def _serve(
         MeshHandlers(mesh, commands),
         FloatingIPHandlers(nodes.floating),
         QuorumHandlers(membership, gateway),
+        MachineHandlers(nodes.machine.report, partial(reboot_machine, config.run)),
     )
     router.bind_lazily("replication", partial(_load_peer_handlers, replication))
     server, activity = await _api_server(config, engine, images, network, router, stack)

@@ -29,6 +29,7 @@ from manager.membership.autolock import follow_autolock
 from manager.membership.demotion import Demotions
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.restart_grace import RestartGrace
+from manager.membership.upgrade.restart_lock import RebootTurn
 from manager.membership.upgrade.snapshot_interval import SnapshotInterval
 from manager.membership.upgrade.store_format import follow_format
 from manager.mesh import reachability
@@ -57,9 +58,11 @@ from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.objects import Cluster, Node, Service, Task
+from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.releases import ClusterFormat
 from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.take_over import PendingTakeOver
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
@@ -143,6 +146,24 @@ def _canaries(m: ManagerParts, c: Context) -> Reconcile:
         ask_agent=partial(agent_http.get, m.env.agents),
     )
     return Canaries(tools, c.jobs).reconcile
+
+
+def _has_reboots(view: View) -> bool:
+    return bool(view.all_keyed(RollingReboot) or view.all_keyed(RebootSchedule))
+
+
+def _rolling_reboots(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.reboots.controller import RebootTools, RollingReboots, send_order
+
+    tools = RebootTools(
+        leader=m.node,
+        clock=m.clock,
+        ids=m.env.random.ids,
+        send_order=partial(send_order, m.env.agents),
+        is_serving=m.env.is_listening,
+        turn=RebootTurn(m.kv),
+    )
+    return RollingReboots(m.memory, c.commit, tools).reconcile
 
 
 def _rollouts(m: ManagerParts, c: Context) -> Reconcile:
@@ -246,6 +267,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Cluster, Node),
     ),
     Controller("rollouts", Scope.LEADER, _rollouts, woken_by=(AppRollout,)),
+    Controller(
+        "rolling reboot",
+        Scope.LEADER,
+        _rolling_reboots,
+        woken_by=(RollingReboot, RebootSchedule, NodeShutdown),
+        retry=Backoff(first=0.2, cap=2.0),
+        needed_if=_has_reboots,
+        imports=("manager.reboots.controller",),
+    ),
     Controller(
         "backups",
         Scope.LEADER,

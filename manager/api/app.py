@@ -100,11 +100,12 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
 
 
 async def load_hosts(backend: Backend) -> tuple[object, ...]:
-    """Import the handlers that list what nodes hold, and that drain and remove nodes."""
-    await import_in_thread("manager.api.live.hosts")
+    """Import the handlers that list what nodes hold, and that drain, reboot and remove them."""
+    await import_in_thread("manager.api.live.hosts", "manager.api.reboots")
     from manager.api.live.hosts import HostHandlers
+    from manager.api.reboots import RebootHandlers
 
-    return (HostHandlers(backend),)
+    return HostHandlers(backend), RebootHandlers(backend)
 
 
 async def load_lifecycle(backend: Backend) -> tuple[object, ...]:

@@ -58,6 +58,7 @@ from shoal.model.objects import (
     Task,
 )
 from shoal.model.rebalancing import RebalancedServices
+from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.recreation import Recreation
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
@@ -139,9 +140,10 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 yield _of_backup(after)
             case VolumeHold() | VolumeRequest() | UnfinishedRestore():
                 yield from _of_volume(change, after, group)
+            case RollingReboot() | RebootSchedule():
+                yield _of_reboot(change, after)
             case EndedSession():
-                if isinstance(change, Create):
-                    yield Description("user", "logout", "")
+                yield from _of_session(change)
             case Canary():
                 yield from _of_canary(view, change, after)
             case AppVersion():
@@ -243,6 +245,21 @@ def _of_volume(
     elif not isinstance(change, Update):  # renewals would flood the log
         action = "hold" if isinstance(change, Create) else "release"
         yield Description("volume", action, ", ".join(record.volumes), reason)
+
+
+def _of_session(change: Change) -> Iterator[Description]:
+    if isinstance(change, Create):
+        yield Description("user", "logout", "")
+
+
+def _of_reboot(change: Change, record: RollingReboot | RebootSchedule) -> Description:
+    if isinstance(record, RollingReboot):
+        action = "reboot" if record.is_running else "cancel reboot"
+        return Description("node", action, ", ".join(node.name for node in record.nodes))
+    if isinstance(change, Delete):
+        return Description("node", "unschedule reboots", "")
+    names = ", ".join(record.nodes.values())
+    return Description("node", "schedule reboots", names, f"{record.selection}, {record.cron}")
 
 
 def _of_canary(view: Tables, change: Change, canary: Canary) -> Iterator[Description]:

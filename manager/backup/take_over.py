@@ -20,6 +20,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import SETTINGS
+from shoal.model.reboots import RebootSchedule
 from shoal.model.take_over import (
     PENDING,
     TAKE_OVER_COMMAND,
@@ -68,6 +69,8 @@ def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     work = [*_named("cron job", jobs), *_named("heartbeat", beats)]
     if floating := view.keyed(FloatingIP, SETTINGS):
         work.append(f"the floating IP {floating.address}")
+    if view.all_keyed(RebootSchedule):
+        work.append("scheduled reboots")
     if place is not None:
         work.insert(0, f"backups to {place.location}" if names_place else "backups")
     return work or ["cron jobs and heartbeats, of which there are none yet"]

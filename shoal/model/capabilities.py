@@ -38,6 +38,7 @@ class Capability(Enum):
 
     FRONT_PROXIES = "0.4", "a proxy in front of the ingress"
     RESTORE_TESTS = "0.4", "a restore test"
+    ROLLING_REBOOT = "0.4", "a rolling reboot"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"
 
     def __init__(self, since: str, wording: str) -> None:

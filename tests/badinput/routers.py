@@ -11,6 +11,7 @@ from agent.api.build.handlers import BuildHandlers
 from agent.api.cluster import ClusterGateway
 from agent.api.floating_ip import FloatingIPHandlers
 from agent.api.log_search import LogSearchHandler
+from agent.api.machine import MachineHandlers
 from agent.api.mesh import MeshHandlers
 from agent.api.metrics import MetricsHandler
 from agent.api.observability import ChartHandlers
@@ -65,6 +66,7 @@ def _agent_router(nothing: Any) -> Router:
         MeshHandlers(nothing, nothing),
         FloatingIPHandlers(nothing),
         QuorumHandlers(nothing, nothing),
+        MachineHandlers(nothing, nothing),
         Recorder(nothing, "", nothing, nothing),
     )
     router.bind_lazily("replication", load_copies)

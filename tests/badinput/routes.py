@@ -217,6 +217,10 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.SERVICE_SET_SPEC: Example(body=SERVICE),
     shoal_routes.SERVICE_SET_SECRET: Example(body={"Name": "a", "Value": "b"}),
     shoal_routes.NODE_SET_AVAILABILITY: Example(body={"Availability": "active"}),
+    # No node has the name, so none is rebooted.
+    shoal_routes.REBOOT_PLAN: Example(body={"Nodes": ["nosuch"]}),
+    shoal_routes.REBOOT_START: Example(body={"Nodes": ["nosuch"]}),
+    shoal_routes.REBOOT_SCHEDULE_SET: Example(body={"Nodes": ["nosuch"], "Cron": "@weekly"}),
     shoal_routes.LOG_SEARCH: Example(given={"service": "nosuch"}),
     shoal_routes.CHARTS: Example(given={"node": "nosuch"}),
     shoal_routes.HOLD_CREATE: Example(body={"Volumes": []}),
@@ -250,6 +254,7 @@ _CONNECTION = Example(target="bridge", body={"Container": "nosuch"})
 _NO_REMOTE = Example(skip=("remote",))
 _JOB = {"Volume": "nosuch", "Access": {"Tunnel": "a", "Token": "a", "Key": "a"}}
 _OF_AGENT = _VOLUME_ROUTES | {
+    shoal_routes.MACHINE_REBOOT: Example(body={"BootID": "another"}),
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
     shoal_routes.JOB_TEST: Example(body={"Restore": {**_JOB, "Snapshot": "none"}}),

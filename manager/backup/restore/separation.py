@@ -29,6 +29,7 @@ from shoal.model.ingress.floating_ip import without_floating_labels
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
 from shoal.model.public_addresses import NodeAddresses
+from shoal.model.reboots import RollingReboot
 from shoal.model.recreation import RECREATED, Recreation
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import VolumeRequest
@@ -49,7 +50,7 @@ Step = Callable[[View], Iterable[Change]]
 _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
     *(MeshSettings, MeshMember, NodeAddresses, ConstraintWaivers, Alert, OneOff),
     *(OutdatedCopy, DiscardedCopy, ReplicatedVolume, VolumeRequest, VolumeHold),
-    *(AppRestore, ImageRecoveryFailure, PendingTakeOver, Recreation),
+    *(AppRestore, ImageRecoveryFailure, PendingTakeOver, Recreation, RollingReboot),
 )
 _ORPHANED = "its node belongs to the cluster from whose backup this one was created"
 

@@ -23,6 +23,7 @@ from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.reboots import reboot_problems
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
@@ -81,6 +82,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *hosts.ignored_memory_limits(view, facts),
         *hosts.taken_ports(view),
         *(p for p in replication_problems(view) if not shutdowns.is_expected(view, p)),
+        *reboot_problems(view, facts.now),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
         *partial_updates(view, facts, troubled),

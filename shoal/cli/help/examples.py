@@ -71,6 +71,9 @@ shoal node add --replace root@d
 shoal node label d disk=ssd
 shoal node ls
 shoal node drain d
+shoal node drain --wait d
+shoal node reboot --needed
+shoal node reboot --needed --schedule '0 4 * * SUN'
 shoal node rm d
 shoal ingress on --email you@example.com
 shoal ingress on --floating-ip 192.168.1.50

@@ -168,6 +168,13 @@ NODE_REMOVE = Route("POST", "/shoal/v1/nodes/{id}/remove", ADMIN, feature="hosts
 NODE_REMOVE_ITEM = Route(
     "DELETE", "/shoal/v1/nodes/{id}/{kind}/{name*}", ADMIN, feature="hosts"
 )
+REBOOT_STATUS = Route("GET", "/shoal/v1/reboots", VIEWER, stream=True, feature="hosts")
+REBOOT_PLAN = Route("POST", "/shoal/v1/reboots/plan", ADMIN, audit=None, feature="hosts")
+REBOOT_START = Route("POST", "/shoal/v1/reboots", ADMIN, feature="hosts")
+REBOOT_CANCEL = Route("POST", "/shoal/v1/reboots/cancel", ADMIN, feature="hosts")
+REBOOT_SCHEDULE_SET = Route("POST", "/shoal/v1/reboots/schedule", ADMIN, feature="hosts")
+REBOOT_SCHEDULE_REMOVE = Route("DELETE", "/shoal/v1/reboots/schedule", ADMIN, feature="hosts")
+MACHINE_REBOOT = Route("POST", "/shoal/v1/machine/reboot", ADMIN, audit="machine reboot")
 INVENTORY = Route(
     "GET",
     "/shoal/v1/inventory/{kind}",
