@@ -20,7 +20,7 @@ from manager.serving import is_on_down_node
 from manager.view import View
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.risks import RiskKind, RiskyChange
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import abandoned_hosts
