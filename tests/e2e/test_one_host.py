@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from shoal.common.clock import SystemClock
+from shoal.common.linux.libc import CAP_SYS_BOOT
 from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -77,10 +78,29 @@ def test_logs_rotate_and_share_one_inotify_instance(host: Cluster) -> None:
 def test_privileged_container_gets_host_capabilities_and_devices(host: Cluster) -> None:
     look = "grep CapEff /proc/self/status; ls /dev/loop-control"
     said = host.docker("m1", "run", "--rm", "--privileged", "busybox", "sh", "-c", look)
-    own = Path("/proc/self/status").read_text()
+    own = Path(f"/proc/{host.pids('m1')['agent']}/status").read_text()
     bounding = next(line.split()[1] for line in own.splitlines() if line.startswith("CapBnd"))
     assert bounding in said
     assert said.endswith("/dev/loop-control") == Path("/dev/loop-control").exists()
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("runtime", ["runc", "crun"])
+@pytest.mark.parametrize("flag", ["--privileged", "--cap-add=ALL", "--cap-add=SYS_BOOT"])
+def test_container_starts_without_the_capability_to_reboot(
+    host: Cluster, runtime: str, flag: str
+) -> None:
+    if runtime not in host.call("m1", "/info")["Runtimes"]:
+        pytest.skip(f"{runtime} is not installed")
+    name = host.docker(
+        "m1", "run", "-d", f"--runtime={runtime}", flag, "busybox", "sleep", "99"
+    )
+    try:
+        for more in ((), ("--privileged",)):
+            said = host.docker("m1", "exec", *more, name, "grep", "CapBnd", "/proc/self/status")
+            assert not int(said.split()[1], 16) >> CAP_SYS_BOOT & 1
+    finally:
+        host.docker("m1", "rm", "-f", name)
 
 
 def test_a_volume_with_options_is_mounted_while_it_is_used(host: Cluster) -> None:

@@ -27,6 +27,7 @@ def capabilities(
         granted = added
     else:
         granted = (set(DEFAULT_CAPABILITIES) - dropped) | added
+    granted -= {"CAP_SYS_BOOT"} - available  # a sandbox's host lacks it, but runs any project
     return tuple(name for name in CAPABILITIES if name in granted)
 
 

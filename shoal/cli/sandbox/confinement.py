@@ -31,11 +31,11 @@ def confine(directory: Path) -> Mapping[str, str]:
     if not _can_hide_sockets(directory):
         return _OFFLINE
     libc.unshare(libc.CLONE_NEWNS)
-    libc.mount(None, _RUN, libc.MS_SLAVE)  # the machine must keep its sockets
     _cover(_RUN / "systemd", _STILL_VISIBLE)
     _cover(_RUN / "dbus", ())
-    if (_RUN / "initctl").exists():
-        libc.mount(os.devnull, _RUN / "initctl", libc.MS_BIND)
+    if (fifo := _RUN / "initctl").exists():
+        _stop_propagation(fifo)
+        libc.mount(os.devnull, fifo, libc.MS_BIND)
     return {}
 
 
@@ -51,10 +51,17 @@ def _can_hide_sockets(directory: Path) -> bool:
     )
 
 
+def _stop_propagation(path: Path) -> None:
+    """Keep what is mounted on a path from appearing on the machine, which needs its sockets."""
+    if (holder := mount_containing(path.resolve(), mounts())) is not None:
+        libc.mount(None, holder.mount_point, libc.MS_SLAVE)
+
+
 def _cover(directory: Path, still_visible: tuple[str, ...]) -> None:
     """Hide a directory's entries, also those that are created later."""
     if not directory.is_dir():
         return
+    _stop_propagation(directory)
     kept = {
         path: libc.clone_mount(path)
         for name in still_visible

@@ -86,7 +86,8 @@ from shoal.common.linux import libc
 host, is_shared = Path(sys.argv[1]), sys.argv[2] == "shared"
 libc.unshare(libc.CLONE_NEWNS)
 libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
-for place in ("/run", host):
+for place in ("/run", "/run/dbus", host):
+    os.makedirs(place, exist_ok=True)
     libc.mount("tmpfs", place, 0, "tmpfs")
     if is_shared:
         libc.mount(None, place, libc.MS_SHARED)

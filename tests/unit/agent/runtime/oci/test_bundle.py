@@ -55,6 +55,7 @@ def test_environment_gets_dockers_default_variables() -> None:
 
 def test_capabilities_follow_add_drop_and_privileged() -> None:
     assert capabilities((), ("ALL",), privileged=False) == ()
+    assert capabilities(("SYS_BOOT",), ("ALL",), privileged=False, known=("CAP_KILL",)) == ()
     assert capabilities(("net_admin",), ("ALL",), privileged=False) == ("CAP_NET_ADMIN",)
     assert "CAP_CHOWN" not in capabilities(("ALL",), ("CHOWN",), privileged=False)
     assert capabilities((), (), privileged=True) == CAPABILITIES
