@@ -11,6 +11,8 @@ MOVE_SECONDS = 90.0
 """The longest time that a machine's shutdown waits for the managers."""
 RETURN_TIME = timedelta(minutes=10)
 """How long a node that has shut down is expected back; then it counts as lost."""
+REBOOTING = "node is shutting down or rebooting"
+"""Why the scheduler refuses the node. A pending task's error then contains it."""
 _SHUTTING_DOWN = " is shutting down"
 
 

@@ -20,6 +20,7 @@ from manager.apps.specs.readiness import (
 )
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.slots import (
+    awaits_reboot,
     creation_order,
     name_of,
     slot_key_of,
@@ -41,6 +42,7 @@ from shoal.model.objects import Service, Task
 from shoal.model.replication.records import Phase
 from shoal.model.replication.reports import CopyState
 from shoal.model.run_options import run_options
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
 
 CRASHES = 3
@@ -178,6 +180,9 @@ class ServiceWatch:
 
     def _stall(self, view: View, service: Service, now: datetime) -> Trouble | None:
         waited, blocked = now - self._progress_at, self.tasks.blocked
+        if not self._timeout and self._awaits_reboot(view):
+            self._progress_at = now  # the node returns, or counts as lost
+            return None
         if self.tasks.lacks_nodes:
             return Trouble(NO_NODE) if waited >= (self._timeout or NO_ROOM_WAIT) else None
         if blocked is not None and blocked.status.err.startswith(HELD) and not self._timeout:
@@ -206,6 +211,11 @@ class ServiceWatch:
         task = next(iter((*reversed(self._crashed.values()), *self.tasks.coming)), None)
         why = f": {trouble_of(task)}" if task is not None else ""
         return Trouble(f"no progress for {limit.total_seconds():.0f} s{why}", task)
+
+    def _awaits_reboot(self, view: View) -> bool:
+        if self.tasks.lacks_nodes:
+            return bool(view.all_keyed(NodeShutdown))
+        return self.tasks.blocked is not None and awaits_reboot(self.tasks.blocked)
 
     def _awaits_copies(self, view: View, task: Task, now: datetime) -> bool:
         """Whether the task's replicated volumes are still being created, converted or moved."""

@@ -29,6 +29,7 @@ from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
     SlotKey,
+    awaits_reboot,
     by_slot,
     creation_order,
     ended_by_itself,
@@ -259,7 +260,10 @@ class _Step:
         return not task.wanted or awaits_successor(self._make.view, task)
 
     def _by_own_clock(self, slot: UpdatedSlot) -> UpdatedSlot:
-        if not is_in_future(slot.settled_at or slot.begun_at, self._now):
+        """Restart a slot's times if they are in the future, or were used up by a reboot."""
+        task = self._make.view.task(slot.task)
+        is_excused = task is not None and awaits_reboot(task) and self._now >= self._due(slot)
+        if not is_excused and not is_in_future(slot.settled_at or slot.begun_at, self._now):
             return slot
         settled = None if slot.settled_at is None else self._now
         return msgspec.structs.replace(slot, begun_at=self._now, settled_at=settled)

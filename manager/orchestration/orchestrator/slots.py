@@ -16,6 +16,7 @@ from shoal.model.defaults import endpoint_of, restart_rule
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
+from shoal.model.shutdowns import REBOOTING
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
@@ -68,6 +69,11 @@ def ended_with_owner(task: Task) -> bool:
 def stopping(task: Task) -> bool:
     """Whether the task should stop but may still be running."""
     return not task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
+
+
+def awaits_reboot(task: Task) -> bool:
+    """Whether the task has no node, and one that is rebooting may take it."""
+    return task.status.state is TaskState.PENDING and REBOOTING in task.status.err
 
 
 def why_it_must_leave(view: View, task: Task) -> str | None:

@@ -34,7 +34,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
-from shoal.model.shutdowns import NodeShutdown
+from shoal.model.shutdowns import REBOOTING, NodeShutdown
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, TaskState
@@ -204,7 +204,7 @@ class AppNodes:
         if free := frozenset(node for node in nodes if not peers[node] and not refused(node)):
             return choice._replace(only=free)
         return Choice(
-            wait=f"waits for node {home.hostname or home.id} (it is rebooting), since no node"
+            wait=f"waits for node {home.hostname or home.id} ({REBOOTING}), since no node"
             " without a member of its cluster can run it"
         )
 

@@ -18,6 +18,7 @@ from shoal.model.logs.options import is_log_plugin
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
 from shoal.model.resources import missing_resource, reservations_of
+from shoal.model.shutdowns import REBOOTING
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
 from shoal.model.states import Availability, NodeState
@@ -86,6 +87,8 @@ Filter = Callable[[Demand, Node, Load], str | None]
 def ready(demand: Demand, node: Node, load: Load) -> str | None:
     """The node is ready, has a session, and is not paused, drained or shutting down."""
     del demand
+    if node.spec.availability == Availability.ACTIVE and load.is_shutting_down(node.id):
+        return REBOOTING
     if node.state is not NodeState.READY:
         return f"node is {node.state.value}"
     if node.lost_since is not None:
@@ -96,7 +99,7 @@ def ready(demand: Demand, node: Node, load: Load) -> str | None:
         case Availability.DRAIN:
             return "node is drained"
         case _:
-            return "node is shutting down" if load.is_shutting_down(node.id) else None
+            return None
 
 
 def subnet(demand: Demand, node: Node, load: Load) -> str | None:

@@ -468,4 +468,4 @@ async def test_member_waits_for_its_rebooting_node_instead_of_joining_another(sh
     (task,) = map(shop.memory.task, shop.running(name))
     await shop.manager.write(Update(replace(task, desired_state=TaskState.SHUTDOWN)))
     await asyncio.sleep(30)
-    assert waiting(shop, name).startswith("waits for node w1 (it is rebooting)")
+    assert waiting(shop, name).startswith("waits for node w1 (node is shutting down")
