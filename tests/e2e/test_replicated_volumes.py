@@ -126,6 +126,17 @@ def _watchdog(database: Database) -> Iterator[None]:
         yield
 
 
+def test_reboot_of_the_primary_swaps_the_roles_first(database: Database) -> None:
+    """Heartbeats are too slow for a failover."""
+    primary, secondary = database.await_two_copies()
+    database.write(primary, "before-reboot")
+    database.cluster.reboot(primary, stays_off=True)
+    assert database.containers(secondary)
+    database.cluster.sandbox("start", primary)
+    assert database.await_two_copies() == (secondary, primary)
+    database.check(secondary)
+
+
 def test_agent_restarts_leave_the_container_and_its_volume_running(database: Database) -> None:
     primary, secondary = database.await_two_copies()
     container = database.await_container(primary)

@@ -20,7 +20,7 @@ from shoal.model.spec.service import (
     ServiceSpec,
     UpdateConfig,
 )
-from shoal.model.spec.task import Placement
+from shoal.model.spec.task import Placement, RestartPolicy
 from shoal.model.states import NodeState
 from tests.builders import make_spec
 from tests.doubles.fake_controller import Behaviour
@@ -100,7 +100,8 @@ def test_start_first_service_always_serves_while_each_node_reboots() -> None:
 
 def test_stop_first_task_runs_elsewhere_before_its_node_is_off() -> None:
     async def script(world: World) -> None:
-        service = await start_service(world, make_spec(image="slow"), 1)
+        spec = make_spec(image="slow", restart=RestartPolicy(condition="none"))
+        service = await start_service(world, spec, 1)
         (node,) = running(world, service)
         await shut_down(world, node)
         assert len(running(world, service)) == 1
@@ -115,7 +116,10 @@ def test_task_that_stays_leaves_rotation_first_and_returns(mode: ServiceMode | N
     async def script(world: World) -> None:
         node = max(world.hosts)
         placement = Placement(constraints=(f"node.id=={node}",))
-        service = await start_service(world, published(mode=mode, placement=placement), 1)
+        spec = published(
+            mode=mode, placement=placement, restart=RestartPolicy(condition="none")
+        )
+        service = await start_service(world, spec, 1)
         await shut_down(world, node)
         for host in world.hosts.values():
             assert not any(port.backends for port in host.host_network.ingress.ports)
