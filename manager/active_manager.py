@@ -68,6 +68,7 @@ class ActiveManager:
             agent_port=config.agent_port,
             is_listening=is_listening,
             is_host_up=lambda address: is_host_up(f"{address}:{config.agent_port}"),
+            is_host_up_at=is_host_up,
             save_backup=self.backups.save,
             open_volume_backups=self.backups.open_volumes,
             deliver_alert=partial(deliver, sealer),

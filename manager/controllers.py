@@ -27,6 +27,7 @@ from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_po
 from manager.membership import leader_failover, manager_addresses
 from manager.membership.autolock import follow_autolock
 from manager.membership.demotion import Demotions
+from manager.membership.node_copies import NodeCopies
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.restart_grace import RestartGrace
 from manager.membership.upgrade.restart_lock import RebootTurn
@@ -57,6 +58,7 @@ from shoal.model.ingress.certificates import Certificate, CertificateOrder, Cert
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
+from shoal.model.node_identity import NodeHolder
 from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.releases import ClusterFormat
@@ -181,6 +183,11 @@ def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
     return partial(alerts.reconcile, m.env.alert_copy())
 
 
+def _node_copies(m: ManagerParts, c: Context) -> Reconcile:
+    probes = m.env.is_listening, m.env.is_host_up_at
+    return NodeCopies(m.memory, c.commit, m.clock, probes, m.host.config.agent_port).reconcile
+
+
 def _own_records(m: ManagerParts, _: Context) -> Reconcile:
     host, config, update = m.host, m.host.config, manager_addresses.update_own_records
     certificates = OwnCertificates(
@@ -192,7 +199,8 @@ def _own_records(m: ManagerParts, _: Context) -> Reconcile:
         config.address,
         m.clock,
     )
-    return partial(update, certificates, config, m.node, m.kv, m.members, m.managers)
+    own = partial(update, certificates, config, m.node, m.kv, m.members, m.managers)
+    return partial(manager_addresses.unless_elsewhere, m.memory, m.node, config.address, own)
 
 
 def _startup_alerts(host: Host, _: Context) -> Reconcile:
@@ -225,6 +233,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Node,),
         retry=_every(0.1),  # other nodes' grace periods are running out
     ),
+    Controller("node copies", Scope.LEADER, _node_copies, woken_by=(NodeHolder,)),
     Controller(
         "election entry",
         Scope.LEADER,

@@ -57,6 +57,7 @@ from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
+from shoal.model.node_identity import NodeHolder
 from shoal.model.objects import KeyedObject
 from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
@@ -166,6 +167,7 @@ KINDS = (
     Kind(NamespaceOwners, Owner.TASK, Lifetime.CUSTOM),
     Kind(NetworkDemand, Owner.NETWORK, Lifetime.CUSTOM),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeHolder, Owner.NODE, Lifetime.OWNER),
     Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
     Kind(NodeReplication, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),

@@ -94,6 +94,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     Attributes:
         is_listening: probes the gRPC address of a manager.
         is_host_up: probes the IP address of a node.
+        is_host_up_at: the same for any `host:port`.
         alert_copy: reads the local copy of the alert channels.
         ask_ingress: requests port 80 at an IP address of a node.
         probe_service: requests a service's URLs and published ports on the nodes.
@@ -108,6 +109,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     agent_port: int
     is_listening: TimedProbe
     is_host_up: Probe
+    is_host_up_at: Probe
     save_backup: Save
     open_volume_backups: "OpenVolumes"
     deliver_alert: Deliver

@@ -32,6 +32,7 @@ from shoal.common.host.swarm_ports import describe_ports
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 from shoal.model.subnet_conflicts import RouteConflicts
 
@@ -290,6 +291,8 @@ class ClusterGateway:
                     else error,
                 }
             )
+        if section["Error"].startswith((IS_COPY, MAY_BE_COPY)):
+            return ClusterInfo(section)
         if not section["ControlAvailable"]:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:

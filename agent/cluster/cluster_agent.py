@@ -26,7 +26,13 @@ from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.assignment import Assignments, ManagerAddress, ManagerSet, Stamp
 from shoal.model.backup import HostState
-from shoal.model.errors import ClusterError, Internal, PermissionDenied, Unavailable
+from shoal.model.errors import (
+    AlreadyExists,
+    ClusterError,
+    Internal,
+    PermissionDenied,
+    Unavailable,
+)
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
@@ -235,6 +241,7 @@ class ClusterAgent:
         Raises:
             PermissionDenied: the node was removed from the cluster. Its containers remain until
                 `leave`.
+            AlreadyExists: another machine is this node.
         """
         try:
             async with asyncio.TaskGroup() as group:
@@ -242,18 +249,25 @@ class ClusterAgent:
                 await self._keep_session()
         except ExceptionGroup as group_error:
             for error in group_error.exceptions:
-                if isinstance(error, PermissionDenied):
+                if isinstance(error, PermissionDenied | AlreadyExists):
                     self.on_denial()
-                    raise PermissionDenied(str(error)) from group_error
+                    raise type(error)(str(error)) from group_error
             raise
 
     async def leave(self) -> None:
         """Remove all tasks, mesh, ports and the journal. Call it after `run` has ended."""
+        await self._remove_tasks(Assignments())
+        await self._worker.release()
+
+    async def give_up_tasks(self) -> None:
+        """Remove the tasks, which are another machine's. Call it after `run` has ended."""
+        await self._remove_tasks(msgspec.structs.replace(self._worker.assignments, tasks={}))
+
+    async def _remove_tasks(self, rest: Assignments) -> None:
         async with stoppable_group() as group:
             group.start(self._worker.run(), name="worker")
-            await self._worker.remove_all()
+            await self._worker.remove_all(rest)
             group.stop()
-        await self._worker.release()
 
     # -- sessions
 
@@ -298,6 +312,8 @@ class ClusterAgent:
         self._managers.failed(address)
         self._error = str(error)
         _log.warning("session ended", manager=address, opened=opened, reason=str(error))
+        if isinstance(error, AlreadyExists):
+            raise error
         if isinstance(error, PermissionDenied):
             self._denials += 1
             if self._denials >= MOST_DENIALS:

@@ -29,7 +29,7 @@ from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.model.assignment import Assignments, ManagerAddress
-from shoal.model.errors import NotFound, PermissionDenied, Unavailable
+from shoal.model.errors import AlreadyExists, NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.spec.cluster import RemoteManager
 
@@ -163,9 +163,24 @@ class HostCluster:
             if self._current is not None and self._current.get().role is Role.MANAGER:
                 await self.manager.stop_removed()
             await self.mesh.disconnect(self._removed)
+        except* AlreadyExists as refused:
+            await self._step_aside(agent, current, str(refused.exceptions[0]))
         finally:
             self._node_tasks = None
             self._ended.set()
+
+    async def _step_aside(
+        self, agent: ClusterAgent, current: CurrentIdentity, why: str
+    ) -> None:
+        """Stop all that this copy of a node does in the original's name. Its data stays."""
+        self._removed = why
+        _log.error("another machine is this node", reason=why)
+        self.on_removal(True)
+        self._has_identity.clear()
+        await self.mesh.disconnect(why)  # first: its key takes the original's paths
+        if current.get().role is Role.MANAGER:
+            await self.manager.stop_removed()
+        await agent.give_up_tasks()
 
     def retry_after_removal(self) -> None:
         """Ask the managers again, if they said that this node was removed."""

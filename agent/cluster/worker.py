@@ -215,9 +215,12 @@ class Worker:
         self._mesh, self._networks, self._ingress = None, None, None
         await asyncio.to_thread(self._journal.remove)
 
-    async def remove_all(self) -> None:
-        """Stop and remove every task of this node; return when none is left."""
-        self._assignments = NOTHING
+    async def remove_all(self, rest: Assignments = NOTHING) -> None:
+        """Stop and remove every task of this node; return when none is left.
+
+        `rest` is what remains of the assignments; it has no tasks.
+        """
+        self._assignments = rest
         if self.proxies is not None:
             self.proxies.update(NOTHING)
         self._update_tasks(NOTHING)

@@ -8,6 +8,7 @@ certificate identifies its node.
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
+from urllib.parse import unquote
 
 import grpc.aio
 import structlog
@@ -84,11 +85,15 @@ class Dispatcher(DispatcherServicer):
         self, request_iterator: Requests, context: Context
     ) -> None:
         """Serve the agent whose certificate came with the call."""
-        await self.serve_agent(_caller(context), request_iterator, context.write)
+        await self.serve_agent(
+            _caller(context), request_iterator, context.write, _source(context)
+        )
 
-    async def serve_agent(self, node: NodeID, requests: Requests, write: Write) -> None:
+    async def serve_agent(
+        self, node: NodeID, requests: Requests, write: Write, source: str = ""
+    ) -> None:
         """Serve one agent until the stream closes or a newer session replaces it."""
-        session = await self._register(node, requests)
+        session = await self._register(node, requests, source)
         try:
             session.set_heartbeat(self._sender.heartbeat())
             await write(welcome(session))
@@ -165,7 +170,7 @@ class Dispatcher(DispatcherServicer):
 
         await wait_until(self._memory, down, LEAVE_SECONDS)
 
-    async def _register(self, node: NodeID, requests: Requests) -> AgentSession:
+    async def _register(self, node: NodeID, requests: Requests, source: str) -> AgentSession:
         try:
             async with asyncio.timeout(REGISTER_SECONDS):
                 first = await anext(requests)
@@ -180,6 +185,7 @@ class Dispatcher(DispatcherServicer):
                     volumes=volumes_in(first.register),
                     mesh=mesh_report_in(first.register),
                     machine=machine_in(first.register),
+                    source=source,
                 )
                 session.merges_peers = first.register.merges_peers
                 return session
@@ -230,6 +236,8 @@ class Dispatcher(DispatcherServicer):
                     match message.WhichOneof("said"):
                         case "heartbeat":
                             session.acknowledge(0)
+                            if self._sessions.is_contested(session):
+                                group.create_task(self._sessions.defend(session), name="defend")
                         case "status":
                             update = self._store_statuses(session, message.status)
                             group.create_task(update, name="status")
@@ -286,3 +294,8 @@ class Dispatcher(DispatcherServicer):
 def _caller(context: CallContext) -> NodeID:
     """Return the node whose certificate came with a call."""
     return NodeID(peer_of_call(context).node_id)
+
+
+def _source(context: Context) -> str:
+    """Return the IP address of a caller that gRPC names like `ipv6:%5B::1%5D:4711`."""
+    return unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")

@@ -3,7 +3,8 @@
 The key `session/<node>` names this manager and the session. It is attached to this manager's
 lease, so that it disappears with the manager. It is written when an agent connects and deleted
 when it disconnects; heartbeats never reach the store. If a node registers again, here or at
-another manager, the new session replaces the old one.
+another manager, the new session replaces the old one, unless it is of a second machine with
+the node's identity (`manager.dispatcher.admission`).
 
 `Sessions.run` deletes the keys, not the handler of the stream: gRPC may cancel a handler at any
 point, and since the lease lives as long as the manager, a key left behind would keep a dead
@@ -16,6 +17,7 @@ from collections.abc import Iterable, Sequence
 import msgspec
 import structlog
 
+from manager.dispatcher.admission import Admission
 from manager.dispatcher.assignments import TaskAssignments
 from manager.dispatcher.connection_draining import AppliedProgress
 from manager.dispatcher.deferred_changes import DeferredChanges
@@ -77,6 +79,7 @@ class AgentSession:
 
     Attributes:
         applied: the assignment version that the agent had at registration, from any manager.
+        boot_id: of the agent's machine; empty for an agent before 0.4.
         shares_images: the agent gets images from other hosts.
         merges_peers: the agent accepts changed peers instead of the whole list.
         reported: the store writes for the node's last description, to skip unchanged ones.
@@ -94,6 +97,7 @@ class AgentSession:
         self.revision = revision
         self.last_heard = heard
         self.applied: Stamp | None = None
+        self.boot_id = ""
         self.shares_images = False
         self.merges_peers = False
         self.reported: Sequence[Put] = ()
@@ -180,6 +184,7 @@ class Sessions:
         self._manager = manager
         self._clock = clock
         self._ids = ids
+        self._admission = Admission(kv, memory, clock)
         self._open: dict[NodeID, AgentSession] = {}
         self._opening: dict[NodeID, int] = {}
         self._keys_to_delete: list[StoredKey] = []
@@ -209,12 +214,13 @@ class Sessions:
         volumes: HostVolumes | None = None,
         mesh: MeshReport | None = None,
         machine: MachineReport | None = None,
+        source: str = "",
     ) -> AgentSession:
         """Open a node's session, replacing any older one. `routes` are its host's routes.
 
         Waits until this manager has reached the revision that the agent has applied; otherwise
         it could make the agent stop tasks that it does not know yet. Revisions from an earlier
-        incarnation of the cluster are ignored.
+        incarnation of the cluster are ignored. `source` is the caller's IP address.
         """
         lease = self._manager_lease.lease
         if lease is None:
@@ -227,6 +233,11 @@ class Sessions:
                 "the cluster was recreated with --force-new-cluster without this manager",
                 retry_after=5.0,
             )
+        caller = self._admission.machine_of(
+            machine.boot_id if machine else "", report, mesh, source
+        )
+        if caller.boot_id:
+            await self._admission.admit(node, caller)
         self._opening[node] = self._opening.get(node, 0) + 1
         try:
             writes = _report_writes(node, report, routes, shares_images, volumes)
@@ -237,6 +248,7 @@ class Sessions:
             session.note_machine(machine)
             session.reported = writes
             session.applied = applied
+            session.boot_id = caller.boot_id
             session.shares_images = shares_images
             return session
         finally:
@@ -418,6 +430,21 @@ class Sessions:
     def record_message(self, session: AgentSession) -> None:
         """Record that the agent sent a message."""
         session.last_heard = monotonic()
+
+    def is_contested(self, session: AgentSession) -> bool:
+        """Whether another machine has the session's node, or asks for it."""
+        node, admission = session.node, self._admission
+        return admission.is_contested(node) or not admission.is_holder(node, session.boot_id)
+
+    async def defend(self, session: AgentSession) -> None:
+        """After a heartbeat in a contested session: record that its machine is alive.
+
+        If another machine has just been admitted, the agent has to register again.
+        """
+        if self._admission.is_holder(session.node, session.boot_id):
+            await self._admission.heard(session.node, session.boot_id)
+        else:
+            session.end()
 
     def seconds_until_silent(self, session: AgentSession) -> float:
         """Return the seconds until the heartbeat timeout; 0 or less if it has passed."""

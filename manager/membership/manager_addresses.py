@@ -7,6 +7,7 @@ incarnation is sent too: an agent drops managers of an earlier one.
 """
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from http import HTTPStatus
 
 import msgspec
@@ -33,6 +34,7 @@ _log = structlog.get_logger(__name__)
 
 SEND_SECONDS = 10.0
 _OWN_RECORDS_SECONDS = 3600.0
+_ELSEWHERE_SECONDS = 1.0
 
 
 async def update_own_records(
@@ -55,6 +57,19 @@ async def update_own_records(
         _log.info("manager address changed", address=config.address)
     await manager_list.update_address(me, manager_info(config, member.id))
     return _OWN_RECORDS_SECONDS
+
+
+async def unless_elsewhere(
+    memory: Memory, me: NodeID, address: str, update: Callable[[], Awaitable[float]]
+) -> float:
+    """Run `update`, unless this node is connected from another IP address.
+
+    This manager may then run on a copy of its disk, and must not take the original's place.
+    """
+    node = memory.node(me)
+    if node is not None and node.is_connected and node.addr not in ("", address):
+        return _ELSEWHERE_SECONDS
+    return await update()
 
 
 class ManagerAddresses:

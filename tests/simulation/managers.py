@@ -54,6 +54,7 @@ class Manager(ManagerParts):
             agent_port=0,
             is_listening=partial(is_listening, connect=send_syn),
             is_host_up=partial(is_host_up, connect=send_syn),
+            is_host_up_at=partial(is_host_up, connect=send_syn),
             save_backup=partial(outside.save_backup, node),
             open_volume_backups=outside.open_volume_backups,
             deliver_alert=outside.deliver_alert,

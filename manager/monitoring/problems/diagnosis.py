@@ -16,6 +16,7 @@ from manager.monitoring.problems import (
 from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
+from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.monitoring.problems.crowded_services import crowded_services
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
@@ -79,6 +80,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             for node, usage in filling.values()
         ),
         *unreachable_nodes(view, facts),
+        *copied_nodes(view),
         *hosts.ignored_memory_limits(view, facts),
         *hosts.taken_ports(view),
         *(p for p in replication_problems(view) if not shutdowns.is_expected(view, p)),

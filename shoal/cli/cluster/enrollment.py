@@ -20,15 +20,19 @@ from shoal.cli.cluster.checks import Applicant, Objection, objections_of
 from shoal.cli.cluster.host_facts import HostFacts, read_facts
 from shoal.cli.cluster.host_options import with_ssh_address
 from shoal.cli.cluster.installation import install_hosts
-from shoal.cli.cluster.nodes import inspect_node, wait_for_role, wait_while
+from shoal.cli.cluster.nodes import inspect_node, list_nodes, wait_for_role, wait_while
 from shoal.cli.cluster.progress import HostProgress, open_progress
 from shoal.cli.doctor.self_test import run_self_test
+from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
 from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 
 _START_SECONDS = 120
+_ADMISSION_SECONDS = 30
+_POLL_SECONDS = 0.5
 # The agent gives its socket to the group only when it starts.
 _GRANT = """set -e
 getent group shoal >/dev/null || groupadd --system shoal
@@ -131,6 +135,22 @@ class Enrollment:
                 recruit.mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         return recruit
 
+    async def release_copies(self, cluster: Client, recruits: Sequence[Recruit]) -> None:
+        """Treat hosts that were started from a copy of a node's disk as new ones."""
+        nodes = {node.id: node for node in await list_nodes(cluster)}
+
+        async def release(recruit: Recruit) -> None:
+            node = nodes.get(recruit.state.node_id)
+            if node and recruit.is_node and await _is_copy(cluster, recruit):
+                recruit.state, recruit.was_removed = SwarmState(), True
+                self.progress.display.note(
+                    f"{recruit.name}: it is a copy of node {node.name}, and joins as a node of"
+                    f" its own. It keeps its copies of {node.name}'s volumes; services go on"
+                    f" using those on {node.name}"
+                )
+
+        await self.progress.on_each(recruits, release)
+
     def enforce(
         self, objections: Iterable[Objection], outcome: str = "No host was changed."
     ) -> None:
@@ -181,6 +201,8 @@ class Enrollment:
     async def finish(self, cluster: Client, cluster_id: str, recruit: Recruit) -> None:
         """Save a host that has become a node, and wait until it has its role."""
         state = await swarm_state(recruit.client)
+        if state.error.startswith((IS_COPY, MAY_BE_COPY)):  # the saved address is another's
+            raise FailedPrecondition(state.error)
         node = await inspect_node(cluster, state.node_id)
         saved = SavedNode(
             node_id=node.id,
@@ -219,6 +241,29 @@ class Enrollment:
             if done.status
             else f"{host.name}: added {host.user} to the group shoal, which equals root access"
         )
+
+
+async def _is_copy(cluster: Client, recruit: Recruit) -> bool:
+    """Whether a host with a node's identity is refused. One that has just booted may be yet."""
+    deadline = monotonic() + _ADMISSION_SECONDS
+    while True:
+        state = await swarm_state(recruit.client)
+        if state.error.startswith(IS_COPY):
+            return True
+        node = await inspect_node(cluster, state.node_id)
+        if not state.error and node.name == recruit.facts.hostname:
+            return False
+        if monotonic() > deadline:
+            break
+        await asyncio.sleep(_POLL_SECONDS)
+    if node.is_ready:
+        reports = f", and reports: {state.error}" if state.error else ""
+        raise FailedPrecondition(
+            f"it may be a copy of node {node.name}: that node is ready, but this host is not"
+            f" connected as it{reports}.\n  Run `shoal doctor` there, and then this command"
+            " again."
+        )
+    return False
 
 
 @asynccontextmanager

@@ -1,0 +1,144 @@
+"""Decides which of several machines with one node's identity gets its session. Pure.
+
+A new boot with the holder's name and addresses is a reboot. Any other may be a disk on new
+hardware, a new address, or a copy, and only time tells: it waits until the holder is heard
+again, or the node is down. A holder that only seemed dead takes its node back, because a boot
+that returns proves that two machines are alive.
+"""
+
+from datetime import datetime, timedelta
+from enum import Enum, auto
+
+from msgspec.structs import replace
+
+from manager.view import View, has_mesh, incarnation_of
+from shoal.model.ids import NodeID
+from shoal.model.node_identity import Claim, Machine, NodeHolder
+from shoal.model.objects import Node
+from shoal.model.shutdowns import NodeShutdown
+from shoal.model.states import NodeState
+
+SILENCE = timedelta(seconds=5)
+"""How long a holder whose node is not marked down has to be without a session."""
+MESH_SILENCE = timedelta(seconds=8)
+"""Longer, because two machines with one WireGuard key take each other's paths."""
+RETURN_WITHIN = timedelta(minutes=10)
+"""How long a holder can take its node back. Later, the other's data counts."""
+BOOTED_TOGETHER = timedelta(seconds=10)
+"""Like `RETURN_WITHIN`, for a holder that was off when a machine unknown so far took over."""
+LATE_HEARTBEAT = timedelta(seconds=1)
+"""A heartbeat that arrives sooner after a claim may be from before the holder's death."""
+MOST_CLAIMS = 8
+
+
+class Verdict(Enum):
+    """The answer to a machine that asks for a session."""
+
+    ADMIT = auto()
+    WAIT = auto()
+    REFUSE = auto()
+
+
+def holder_of(view: View, node: NodeID) -> NodeHolder | None:
+    """Return a node's record, unless it is from before a restore."""
+    record = view.keyed(NodeHolder, node)
+    return record if record and record.incarnation == incarnation_of(view) else None
+
+
+def judge(
+    view: View, node: Node, machine: Machine, now: datetime
+) -> tuple[Verdict, NodeHolder]:
+    """Return the answer to a machine, and the node's record after it."""
+    if (record := holder_of(view, node.id)) is None:
+        identity, incarnation = NodeHolder.id_for(node.id), incarnation_of(view)
+        return Verdict.ADMIT, NodeHolder(id=identity, machine=machine, incarnation=incarnation)
+    if machine.boot_id == record.machine.boot_id:
+        known = machine if machine.addresses else record.machine
+        return Verdict.ADMIT, with_holder_heard(replace(record, machine=known), now)
+    if _takes_back(record, machine, now):
+        copy = Claim(machine=record.machine, since=now, is_copy=True)
+        back = replace(record, machine=machine, former=None, taken_at=None, was_copy=False)
+        return Verdict.ADMIT, _with_claim(_without(back, machine), copy)
+    claim = next((c for c in record.claims if c.machine.boot_id == machine.boot_id), None)
+    if claim is None and machine.is_at(record.machine):
+        return Verdict.ADMIT, _taken_by(record, machine, now)
+    claim = claim or Claim(machine=machine, since=now)
+    if claim.is_copy and node.state is not NodeState.DOWN:
+        return Verdict.REFUSE, _with_claim(record, replace(claim, is_gone=False))
+    if _is_holder_gone(view, node, claim, now) and not _is_awaited(view, record, claim, now):
+        return Verdict.ADMIT, _taken_by(record, machine, now)
+    return Verdict.WAIT, _with_claim(record, claim)
+
+
+def with_holder_heard(record: NodeHolder, now: datetime) -> NodeHolder:
+    """Return the record in which the machines that wait are copies: the holder is alive."""
+    claims = tuple(
+        replace(claim, is_copy=True) if now - claim.since >= LATE_HEARTBEAT else claim
+        for claim in record.claims
+    )
+    return replace(record, claims=claims)
+
+
+def _takes_back(record: NodeHolder, machine: Machine, now: datetime) -> bool:
+    former = record.former
+    if former is None or record.taken_at is None:
+        return False
+    if machine.boot_id == former.boot_id:
+        return now - record.taken_at < RETURN_WITHIN
+    if not machine.is_at(former) or machine.is_at(record.machine):
+        return False
+    return now - record.taken_at < (RETURN_WITHIN if record.was_copy else BOOTED_TOGETHER)
+
+
+def _is_holder_gone(view: View, node: Node, claim: Claim, now: datetime) -> bool:
+    if node.is_connected:
+        return False
+    if node.state is NodeState.DOWN:
+        return True
+    silent_for = now - max(claim.since, node.lost_since or claim.since)
+    if has_mesh(view):  # a probe of the mesh address cannot tell who answers
+        return silent_for >= MESH_SILENCE
+    is_restarting = node.answered_at is not None and node.addr not in claim.machine.addresses
+    return silent_for >= SILENCE and not is_restarting
+
+
+def _is_awaited(view: View, record: NodeHolder, claim: Claim, now: datetime) -> bool:
+    """Whether the holder is only rebooting, so that a known copy must not take over."""
+    shutdown = view.keyed(NodeShutdown, record.id.partition("/")[2])
+    is_rebooting = shutdown is not None and now - shutdown.created_at < RETURN_WITHIN
+    return is_rebooting and _was_copy(record, claim.machine)
+
+
+def _was_copy(record: NodeHolder, machine: Machine) -> bool:
+    return any(claim.is_copy and claim.machine.is_same(machine) for claim in record.claims)
+
+
+def _taken_by(record: NodeHolder, machine: Machine, now: datetime) -> NodeHolder:
+    copies = tuple(claim for claim in record.claims if claim.is_copy)
+    may_return = record.taken_at is not None and now - record.taken_at < RETURN_WITHIN
+    is_other = record.former is not None and not machine.is_at(record.former)
+    if machine.is_at(record.machine) and is_other and may_return:
+        return replace(record, machine=machine, claims=copies)  # the former keeps its right
+    was_copy = _was_copy(record, machine)
+    taken = replace(record, former=record.machine, taken_at=now, was_copy=was_copy)
+    return _without(replace(taken, machine=machine, claims=copies), machine)
+
+
+def _without(record: NodeHolder, holder: Machine) -> NodeHolder:
+    """Drop the claims of the machine that holds the node now, but not those of its twin."""
+    is_twin = record.former is not None and holder.is_at(record.former)
+    claims = tuple(
+        claim
+        for claim in record.claims
+        if claim.machine.boot_id != holder.boot_id
+        if is_twin or not claim.machine.is_at(holder)
+    )
+    return replace(record, claims=claims)
+
+
+def _with_claim(record: NodeHolder, claim: Claim) -> NodeHolder:
+    """Store a claim; the oldest ones make room."""
+    if claim in record.claims:
+        return record
+    others = [c for c in record.claims if c.machine.boot_id != claim.machine.boot_id]
+    return replace(record, claims=(*others, claim)[-MOST_CLAIMS:])

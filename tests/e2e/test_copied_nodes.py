@@ -1,0 +1,131 @@
+"""A host that starts from a copy of a node's disk takes nothing from the running original."""
+
+import os
+import shutil
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+
+from shoal.model.node_identity import IS_COPY
+from tests.e2e.cluster import Cluster, eventually
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.timeout(600),
+    pytest.mark.usefixtures("images"),
+]
+
+
+@contextmanager
+def running_db(managers: int, workers: int, on: str, *flags: str) -> Iterator[Cluster]:
+    """A cluster whose service `db` has a volume on one host."""
+    cluster = Cluster(f"c{os.getpid() % 100000}")
+    try:
+        cluster.up(managers, workers, *flags)
+        cluster.load("busybox-latest")
+        node = cluster.call(on, "/info")["Swarm"]["NodeID"]
+        cluster.docker(
+            "m1",
+            *("service", "create", "-d", "--name=db", f"--constraint=node.id=={node}"),
+            *("--mount=source=data,target=/v", "--restart-delay=0s", "--stop-signal=KILL"),
+            *("busybox", "sleep", "10000"),
+        )
+        cluster.await_running("m1", "db", 1)
+        yield cluster
+    finally:
+        cluster.sandbox("down")
+
+
+def copy_disk(cluster: Cluster, source: str, target: str) -> None:
+    """Turn both hosts off, and give one the other's state."""
+    states = [cluster.run_directory(host).parent / "state" for host in (source, target)]
+    for host in (source, target):
+        cluster.sandbox("kill", host)
+    shutil.rmtree(states[1])
+    subprocess.run(["cp", "-a", *states], check=True)
+
+
+def await_db(cluster: Cluster, host: str) -> dict[str, str]:
+    return eventually(lambda: cluster.containers_on(host, "db"), bool, 90)
+
+
+def await_refusal(cluster: Cluster, host: str) -> None:
+    eventually(
+        lambda: cluster.call(host, "/info")["Swarm"]["Error"], lambda e: IS_COPY in e, 90
+    )
+    eventually(lambda: cluster.containers_on(host, "db"), lambda found: not found)
+
+
+def copy_problems(cluster: Cluster) -> list[str]:
+    problems = eventually(
+        lambda: cluster.call("m1", "/shoal/v1/problems"), lambda p: p is not None
+    )
+    return [problem["Reason"] for problem in problems if problem["ID"].startswith("copy/")]
+
+
+def start_clone(cluster: Cluster, original: str, clone: str) -> dict[str, str]:
+    """Start a copy beside its original, check the effects, and return the containers of `db`."""
+    copy_disk(cluster, original, clone)
+    cluster.sandbox("start", original)
+    db = await_db(cluster, original)
+    cluster.sandbox("start", clone)
+    await_refusal(cluster, clone)
+    (reason,) = copy_problems(cluster)
+    assert all(f"{h} at {cluster.hosts[h]['address']}" in reason for h in (original, clone))
+    eventually(lambda: cluster.node_state("m1", original), "Ready".__eq__)
+    assert cluster.containers_on(original, "db") == db
+    assert "data" in cluster.docker(clone, "volume", "ls", "-q")
+    return db
+
+
+def test_copy_of_a_worker_is_refused_and_can_leave() -> None:
+    with running_db(1, 2, "w1") as cluster:
+        db = start_clone(cluster, "w1", "w2")
+        cluster.docker("w2", "swarm", "leave", "--force")
+        assert cluster.node_state("m1", "w1") == "Ready"
+        assert cluster.containers_on("w1", "db") == db
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
+def test_copy_stays_out_over_restarts_and_a_moved_disk_works(flags: tuple[str, ...]) -> None:
+    with running_db(1, 2, "w1", *flags) as cluster:
+        db = start_clone(cluster, "w1", "w2")
+        for host in ("w1", "m1", "w2"):
+            cluster.sandbox("stop", host)
+            cluster.sandbox("start", host)
+        await_refusal(cluster, "w2")
+        eventually(lambda: cluster.node_state("m1", "w1"), "Ready".__eq__)
+        assert cluster.containers_on("w1", "db") == db
+        assert copy_problems(cluster)
+        cluster.sandbox("kill", "w2")
+        eventually(lambda: copy_problems(cluster), [].__eq__, 90, pause=1)
+
+        copy_disk(cluster, "w1", "w2")
+        cluster.sandbox("start", "w2")
+        await_db(cluster, "w2")
+        assert not copy_problems(cluster)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("flags", [(), ("--mesh",)], ids=["plain", "mesh"])
+def test_copy_of_a_manager_stops_its_store_and_leaves_the_member(
+    flags: tuple[str, ...],
+) -> None:
+    with running_db(3, 1, "m2", *flags) as cluster:
+        form = "{{.ManagerStatus.Addr}} {{.ManagerStatus.Reachability}}"
+        before = cluster.docker("m1", "node", "inspect", "-f", form, "m2")
+        start_clone(cluster, "m2", "w1")
+        eventually(lambda: cluster.pids("w1"), lambda p: not (p["manager"] or p["etcd"]))
+        cluster.docker("w1", "swarm", "leave", "--force")
+        eventually(
+            lambda: cluster.docker("m1", "node", "inspect", "-f", form, "m2"), before.__eq__
+        )
+        cluster.sandbox("kill", "m3")  # the quorum now needs the original
+        eventually(
+            lambda: cluster.run("m1", "node", "update", "--label-add=a=b", "m2").returncode,
+            (0).__eq__,
+        )

@@ -1,0 +1,228 @@
+"""Only one machine with a node's identity gets its session; a new boot or disk does at once."""
+
+import asyncio
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from manager.dispatcher.node_holders import Verdict, judge, with_holder_heard
+from manager.membership.manager_addresses import unless_elsewhere
+from manager.membership.node_copies import NodeCopies
+from manager.monitoring.problems.copied_nodes import copied_nodes
+from manager.store.commit import Commit
+from manager.store.tables import Tables
+from shoal.model.assignment import Stamp
+from shoal.model.errors import AlreadyExists, Unavailable
+from shoal.model.node_identity import IS_COPY, MAY_BE_COPY, Machine, NodeHolder
+from shoal.model.objects import Node, NodeDescription, NodeReport
+from shoal.model.shutdowns import MachineReport, NodeShutdown
+from shoal.model.states import NodeState
+from tests.builders import START, make_cluster, make_node
+from tests.unit.manager.dispatcher.simulated_managers import until, world
+from tests.unit.shoal.common.trusted import FixedClock
+
+ORIGINAL = Machine(boot_id="a", hostname="w1", addresses=("192.0.2.1",))
+CLONE = Machine(boot_id="b", hostname="w2", addresses=("192.0.2.2",))
+
+
+def rebooted(machine: Machine) -> Machine:
+    return replace(machine, boot_id=f"{machine.boot_id}+")
+
+
+class Contest:
+    """A node that `ORIGINAL` holds."""
+
+    def __init__(self) -> None:
+        self.view, self.now = Tables(), START
+        self.view.put(make_cluster())
+        self.view.put(make_node(addr="192.0.2.1"))
+        assert self.ask(ORIGINAL) is Verdict.ADMIT
+
+    def ask(self, machine: Machine, after: float = 0) -> Verdict:
+        self.now += timedelta(seconds=after)
+        verdict, record = judge(self.view, self.view.node("n1"), machine, self.now)
+        self.view.put(record)
+        if verdict is Verdict.ADMIT:
+            self.view.put(make_node(addr=machine.addresses[0]))
+        return verdict
+
+    def heartbeat(self, after: float = 1) -> None:
+        self.now += timedelta(seconds=after)
+        self.view.put(with_holder_heard(self.view.keyed(NodeHolder, "n1"), self.now))
+
+    def lose_session(self, **more) -> None:
+        self.view.put(make_node(session=False, lost_since=self.now, addr="192.0.2.1", **more))
+
+    def with_known_copy(self) -> "Contest":
+        assert self.ask(CLONE) is Verdict.WAIT
+        self.heartbeat()
+        assert self.ask(CLONE) is Verdict.REFUSE
+        return self
+
+    @property
+    def reasons(self) -> list[str]:
+        return [problem.reason for problem in copied_nodes(self.view)]
+
+
+def test_quick_power_cycle_is_admitted_while_the_old_session_lingers() -> None:
+    contest = Contest()
+    for machine in (rebooted(ORIGINAL), rebooted(rebooted(ORIGINAL))):
+        assert contest.ask(machine, after=1) is Verdict.ADMIT
+    assert not contest.reasons
+
+
+def test_moved_disk_is_admitted_at_once_if_the_node_is_down() -> None:
+    contest = Contest()
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert not contest.reasons
+
+
+def test_new_address_waits_seconds_for_a_node_that_is_not_marked_down() -> None:
+    contest, moved = Contest(), replace(rebooted(ORIGINAL), addresses=("192.0.2.9",))
+    assert contest.ask(moved) is Verdict.WAIT
+    contest.heartbeat(after=0.1)  # sent before the power cut
+    contest.lose_session()
+    assert contest.ask(moved, after=4) is Verdict.WAIT
+    assert contest.ask(moved, after=1) is Verdict.ADMIT
+    assert not contest.reasons
+
+
+def test_copy_is_refused_and_the_problem_names_both_addresses() -> None:
+    (reason,) = Contest().with_known_copy().reasons
+    assert "w1 at 192.0.2.1" in reason
+    assert "w2 at 192.0.2.2" in reason
+
+
+def test_copy_waits_while_the_daemons_of_the_original_restart() -> None:
+    contest = Contest()
+    contest.lose_session(answered_at=contest.now)
+    assert contest.ask(CLONE) is contest.ask(CLONE, after=12) is Verdict.WAIT
+    assert contest.ask(ORIGINAL) is Verdict.ADMIT
+    assert contest.ask(CLONE) is Verdict.REFUSE
+
+
+def test_known_copy_does_not_use_a_gap_or_a_reboot_of_the_original() -> None:
+    contest = Contest().with_known_copy()
+    contest.lose_session()
+    assert contest.ask(CLONE, after=50) is Verdict.REFUSE
+    contest.view.put(NodeShutdown(id=NodeShutdown.id_for("n1"), created_at=START, boot_id="a"))
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(CLONE) is contest.ask(rebooted(CLONE)) is Verdict.WAIT
+    assert contest.ask(rebooted(ORIGINAL), after=60) is Verdict.ADMIT
+    assert contest.ask(CLONE) is Verdict.REFUSE
+    assert len(contest.reasons) == 1
+
+
+def test_known_copy_replaces_an_original_that_is_off() -> None:
+    contest = Contest().with_known_copy()
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert not contest.reasons
+
+
+@pytest.mark.parametrize(
+    ("returning", "after", "is_known", "verdict"),
+    [
+        (ORIGINAL, 500, False, Verdict.ADMIT),
+        (ORIGINAL, 700, False, Verdict.WAIT),
+        (rebooted(ORIGINAL), 5, False, Verdict.ADMIT),
+        (rebooted(ORIGINAL), 60, False, Verdict.WAIT),
+        (rebooted(ORIGINAL), 60, True, Verdict.ADMIT),
+    ],
+)
+def test_original_takes_its_node_back_only_for_a_while(returning, after, is_known, verdict):
+    contest = Contest().with_known_copy() if is_known else Contest()
+    contest.lose_session(state=NodeState.DOWN)
+    assert contest.ask(CLONE) is Verdict.ADMIT
+    assert contest.ask(returning, after) is verdict
+    contest.heartbeat()
+    assert contest.ask(CLONE if verdict is Verdict.ADMIT else returning) is Verdict.REFUSE
+
+
+def test_twin_with_the_same_name_and_address_is_found_when_the_original_returns() -> None:
+    contest, twin = Contest(), replace(ORIGINAL, boot_id="twin")
+    assert contest.ask(twin) is contest.ask(ORIGINAL, after=1) is Verdict.ADMIT
+    assert contest.ask(twin) is Verdict.REFUSE
+    assert contest.ask(rebooted(ORIGINAL), after=60) is Verdict.ADMIT
+    assert contest.ask(twin) is Verdict.REFUSE
+
+
+def test_record_from_before_a_restore_holds_nobody_back() -> None:
+    contest = Contest().with_known_copy()
+    cluster = contest.view.cluster()
+    contest.view.put(replace(cluster, incarnation=cluster.incarnation + 1))
+    assert not contest.reasons
+    assert contest.ask(CLONE) is Verdict.ADMIT
+
+
+async def test_copied_manager_leaves_the_stored_addresses_alone() -> None:
+    view, updates = Contest().view, []
+
+    async def update() -> float:
+        updates.append(True)
+        return 0
+
+    await unless_elsewhere(view, "n1", "192.0.2.2", update)
+    assert not updates
+    await unless_elsewhere(view, "n1", "192.0.2.1", update)
+    assert updates
+
+
+def register(manager, machine: Machine, node: str = "w1"):
+    report = NodeReport(
+        description=NodeDescription(hostname=machine.hostname), addr=machine.addresses[0]
+    )
+    never = Stamp(incarnation=0, epoch=0, revision=0)
+    return manager.sessions.register(
+        node, report, never, machine=MachineReport(boot_id=machine.boot_id)
+    )
+
+
+@pytest.mark.looptime
+@pytest.mark.parametrize("cure", ["off", "joins"])
+async def test_managers_agree_on_a_copy_until_it_is_gone(cure, monkeypatch) -> None:
+    clock = FixedClock()
+    monkeypatch.setattr("tests.unit.manager.dispatcher.simulated_managers.CLOCK", clock)
+    async with world(1, managers=2) as made:
+        await made.commit(Node(id="w1", state=NodeState.READY))
+        earlier = NodeHolder(id=NodeHolder.id_for("w2"), machine=replace(CLONE, boot_id="old"))
+        await made.commit(Node(id="w2"), earlier)  # the node that the copy has overwritten
+        first, second = made.managers.values()
+        session = await register(first, ORIGINAL)
+        with pytest.raises(Unavailable, match=MAY_BE_COPY):
+            await register(second, CLONE)
+        await until(lambda: first.sessions.is_contested(session))
+        later = clock.now() + timedelta(seconds=1)
+        monkeypatch.setattr(clock, "now", lambda: later)
+        await first.sessions.defend(session)
+        with pytest.raises(AlreadyExists, match=f"{IS_COPY} w1 at 192.0.2.1"):
+            await register(second, CLONE)
+        await asyncio.sleep(0.1)
+        node = made.memory.node("w1")
+        assert (node.session.session, node.hostname, node.addr) == (
+            session.id,
+            "w1",
+            "192.0.2.1",
+        )
+
+        listening = {"192.0.2.2:7946"}
+
+        async def probe(address: str) -> bool:
+            return address in listening
+
+        commit = Commit(made.kv, made.memory, made.ids)
+        copies = NodeCopies(made.memory, commit, clock, (probe, probe), 7946)
+        for _ in range(5):
+            await copies.reconcile()
+        assert list(copied_nodes(made.memory))
+        if cure == "off":
+            listening.clear()
+        else:
+            await register(second, CLONE, "w2")
+            await asyncio.sleep(0.1)
+        for _ in range(3):
+            await copies.reconcile()
+        assert not list(copied_nodes(made.memory))
+        assert await copies.reconcile() is None
