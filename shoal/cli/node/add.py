@@ -95,6 +95,8 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
     cluster_id, replacements = info.swarm.cluster.key, list[Replacement]()
     async with enroll("Adding nodes", arguments, options) as (enrollment, recruits):
         enrollment.enforce(same_machines({r.name: r.facts for r in recruits}))
+        await enrollment.release_copies(cluster, recruits)
+
         strangers = [
             r.refusal() for r in recruits if r.is_node and r.state.node_id not in nodes
         ]
