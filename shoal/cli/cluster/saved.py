@@ -154,15 +154,18 @@ def _forget(arguments: argparse.Namespace) -> int:
 async def _connect(arguments: argparse.Namespace) -> int:
     managers: dict[str, list[SavedNode]] = {}
     async with AsyncExitStack() as stack:
+        logins = []
         for endpoint in [ssh_endpoint(host) for host in arguments.hosts]:
             client = await stack.enter_async_context(connect(endpoint))
             info = await host_info(client)
+            logins.append((client, info))
             node = _working_manager(endpoint.url, info)
             managers.setdefault(info.swarm.cluster.key, []).append(node)
         if len(managers) > 1:
             one, other, *_ = (nodes[0].url for nodes in managers.values())
             raise InvalidArgument(f"{one} and {other} are in different clusters")
         ((cluster_id, nodes),) = managers.items()
+        client, info = logins[0]
         own_name = (info.swarm.cluster.spec.labels or {}).get(NAME_LABEL, "")
         usual = own_name if _NAME.fullmatch(own_name) else nodes[0].name
         cluster = _save_as_default(cluster_id, nodes, arguments.name, usual)
