@@ -246,6 +246,7 @@ CHARTS = Route(
     scope=Scope.HANDLER,
     feature="observability",
 )
+LOG_DRIVER_STATUS = Route("GET", "/shoal/v1/log-driver", ADMIN, feature="observability")
 TIMELINE = Route("GET", "/shoal/v1/timeline", VIEWER, stream=True, scope=Scope.HANDLER)
 AUDIT_LOG = Route("GET", "/shoal/v1/audit", ADMIN, stream=True)
 HOST_USAGE = Route("GET", "/shoal/usage", VIEWER, stream=True)
@@ -257,6 +258,7 @@ HOST_SELF_TEST = Route(
     "POST", "/shoal/v1/host/self-test", ADMIN, audit="host self-test", feature="self-test"
 )
 HOST_CHARTS = Route("GET", "/shoal/v1/host/charts", ADMIN)
+HOST_HOURLY_CHARTS = Route("GET", "/shoal/v1/host/charts/hours", ADMIN)
 HOST_AUDIT_LOG = Route("GET", "/shoal/v1/host/audit", ADMIN, stream=True)
 
 # Alerts
