@@ -35,7 +35,10 @@ def observe_host(
 ) -> dict[str, Coroutine[Any, Any, None]]:
     """Add the routes; return the supervised background loops by name."""
     recorder = ChartRecorder(
-        Meter(engine, config, clock), ChartFile(config.state / "charts"), clock
+        Meter(engine, config, clock),
+        ChartFile(config.state / "charts"),
+        ChartFile(config.state / "charts-hours"),
+        clock,
     )
     hostname = config.host.hostname
     router.bind_all(
@@ -63,3 +66,7 @@ class ChartHandlers:
     @handles(shoal_routes.HOST_CHARTS)
     async def charts(self, call: Call) -> web.StreamResponse:
         return call.json(await self._recorder.minutes(call.json_query("query", ChartQuery)))
+
+    @handles(shoal_routes.HOST_HOURLY_CHARTS)
+    async def hourly_charts(self, call: Call) -> web.StreamResponse:
+        return call.json(await self._recorder.hours(call.json_query("query", ChartQuery)))

@@ -1,7 +1,8 @@
 """A day of usage in one file of 10 MB, with a slot for each minute of the day. Blocking.
 
 A slot has a checksum, its minute, and a row per service: a hash of its name and its `Usage`. A
-slot torn by a power failure, or left from an earlier day, reads as a gap.
+slot torn by a power failure, or left from an earlier day, reads as a gap. A second file
+has hours in the place of minutes, and so holds 60 days.
 """
 
 import hashlib
@@ -40,15 +41,18 @@ class ChartFile:
 
     def write(self, minute: int, used: Mapping[str, Usage]) -> None:
         """Store a minute (since 1970), keeping only the busiest services if too many."""
+        self.write_rows(minute, {_key(name): usage for name, usage in used.items()})
 
-        def rank(name: str) -> tuple[float, ...]:
-            return name == HOST, used[name].restarts, used[name].requests, used[name].cpu
+    def write_rows(self, minute: int, used: Mapping[bytes, Usage]) -> None:
+        """Like `write`, with the hashes of the names, as `rows` returns them."""
+        host = _key(HOST)
 
-        names = sorted(used, key=rank, reverse=True)[: 1 + MAX_SERVICES]
-        rows = b"".join(
-            _ROW.pack(_key(name), *msgspec.structs.astuple(used[name])) for name in names
-        )
-        header = _HEADER.pack(zlib.crc32(rows), minute, len(names))
+        def rank(key: bytes) -> tuple[float, ...]:
+            return key == host, used[key].restarts, used[key].requests, used[key].cpu
+
+        keys = sorted(used, key=rank, reverse=True)[: 1 + MAX_SERVICES]
+        rows = b"".join(_ROW.pack(key, *msgspec.structs.astuple(used[key])) for key in keys)
+        header = _HEADER.pack(zlib.crc32(rows), minute, len(keys))
         with self._open() as file:
             os.pwrite(file.fileno(), header + rows, _offset(minute))
 
@@ -60,16 +64,36 @@ class ChartFile:
                 for minute in range(query.first, query.first + query.minutes)
             ]
 
+    def rows(self, minute: int) -> dict[bytes, Usage] | None:
+        """Return a minute's usage by the hashes of the names, or None for a gap."""
+        with self._open() as file:
+            rows = _rows(os.pread(file.fileno(), _SLOT_BYTES, _offset(minute)), minute)
+        if rows is None:
+            return None
+        return {row[0]: Usage(*row[1:]) for row in _ROW.iter_unpack(rows)}
+
+    def indexes(self) -> set[int]:
+        """Return the minutes that the slots claim to have, of whichever day."""
+        with self._open() as file:
+            heads = [
+                os.pread(file.fileno(), _HEADER.size, _offset(n)) for n in range(KEPT_MINUTES)
+            ]
+        return {_HEADER.unpack(head)[1] for head in heads if len(head) == _HEADER.size}
+
     def _open(self) -> FileIO:
         return FileIO(os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600), "r+")
 
 
-def _usage(slot: bytes, minute: int, keys: set[bytes]) -> Usage | None:
+def _rows(slot: bytes, minute: int) -> bytes | None:
     if len(slot) < _HEADER.size:
         return None
     checksum, written, count = _HEADER.unpack_from(slot)
     rows = slot[_HEADER.size :][: count * _ROW.size]
-    if written != minute or zlib.crc32(rows) != checksum:
+    return rows if count and written == minute and zlib.crc32(rows) == checksum else None
+
+
+def _usage(slot: bytes, minute: int, keys: set[bytes]) -> Usage | None:
+    if (rows := _rows(slot, minute)) is None:
         return None
     return sum((Usage(*row[1:]) for row in _ROW.iter_unpack(rows) if row[0] in keys), Usage())
 

@@ -1,4 +1,4 @@
-"""Writes resource usage to the chart file at the end of each minute."""
+"""Writes resource usage to the chart files at the end of each minute and hour."""
 
 import asyncio
 from collections.abc import Callable
@@ -6,11 +6,13 @@ from functools import partial
 from typing import Protocol
 
 import structlog
+from msgspec.structs import replace
 
 from agent.metrics.chart_file import ChartFile
+from agent.metrics.hours import fill_hours, hour_of
 from agent.metrics.readings import HOST, Reading, usage_between
 from shoal.common.clock import Clock
-from shoal.model.api.charts import STEP_SECONDS, ChartQuery, Minutes, Usage
+from shoal.model.api.charts import MINUTES_PER_HOUR, STEP_SECONDS, ChartQuery, Minutes, Usage
 
 _log = structlog.get_logger(__name__)
 
@@ -24,9 +26,13 @@ class Counters(Protocol):
 class ChartRecorder:
     """Records and serves this host's chart data."""
 
-    def __init__(self, meter: Counters, file: ChartFile, clock: Clock) -> None:
+    def __init__(
+        self, meter: Counters, file: ChartFile, hours: ChartFile, clock: Clock
+    ) -> None:
         self.meter = meter
         self._file = file
+        self._hours = hours
+        self._filled_hour: int | None = None
         self._clock = clock
         # the current minute and its first reading
         self._open: tuple[int, Reading] | None = None
@@ -35,10 +41,14 @@ class ChartRecorder:
     async def run(self) -> None:
         """Record until cancelled."""
         await self._change_file(self._file.reserve)
+        await self._change_file(self._hours.reserve)
         while True:
             minute = int(self._clock.now().timestamp() // STEP_SECONDS)
             if self._open is None or self._open[0] != minute:
                 await self._begin(minute)
+            if (hour := minute // MINUTES_PER_HOUR) != self._filled_hour:
+                await self._change_file(partial(fill_hours, self._file, self._hours, hour))
+                self._filled_hour = hour
             await asyncio.sleep(STEP_SECONDS - self._clock.now().timestamp() % STEP_SECONDS)
 
     async def minutes(self, query: ChartQuery) -> Minutes:
@@ -52,6 +62,16 @@ class ChartRecorder:
                 wanted = (used[name] for name in query.services or (HOST,) if name in used)
                 minutes[minute - query.first] = sum(wanted, Usage())
         return minutes
+
+    async def hours(self, query: ChartQuery) -> Minutes:
+        """Return usage per hour, including the unfinished current hour."""
+        hours = await asyncio.to_thread(self._hours.read, query)
+        hour = int(self._clock.now().timestamp() // STEP_SECONDS) // MINUTES_PER_HOUR
+        if 0 <= hour - query.first < query.minutes:
+            so_far = replace(query, first=hour * MINUTES_PER_HOUR, minutes=MINUTES_PER_HOUR)
+            if measured := list(filter(None, await self.minutes(so_far))):
+                hours[hour - query.first] = hour_of(measured, len(measured))
+        return hours
 
     async def _begin(self, minute: int) -> None:
         now = await self.meter.read()

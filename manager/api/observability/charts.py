@@ -8,7 +8,9 @@ from manager.api.observability.host_query import HostQuery
 from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
 from shoal.common.engine_http.call import Call
 from shoal.model.api.charts import (
+    KEPT_HOURS,
     KEPT_MINUTES,
+    MINUTES_PER_HOUR,
     STEP_SECONDS,
     ChartQuery,
     Charts,
@@ -16,7 +18,7 @@ from shoal.model.api.charts import (
     add_minutes,
     charts_of,
 )
-from shoal.model.api.shoal_routes import HOST_CHARTS
+from shoal.model.api.shoal_routes import HOST_CHARTS, HOST_HOURLY_CHARTS
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.objects import Node
 
@@ -26,16 +28,18 @@ _SETTLED_SECONDS = 3
 
 async def gather_charts(backend: Backend, call: Call) -> Charts:
     view, count = backend.operations.memory, call.number("minutes", KEPT_MINUTES)
-    if not 1 <= count <= KEPT_MINUTES:
-        raise InvalidArgument(
-            f"minutes: {count} is not between 1 and {KEPT_MINUTES}", field="minutes"
-        )
-    last = int(backend.clock.now().timestamp() - _SETTLED_SECONDS) // STEP_SECONDS
+    if not 1 <= count <= (most := KEPT_HOURS * MINUTES_PER_HOUR):
+        raise InvalidArgument(f"minutes: {count} is not between 1 and {most}", field="minutes")
+    step, route = STEP_SECONDS, HOST_CHARTS
+    if count > KEPT_MINUTES:
+        step, route = STEP_SECONDS * MINUTES_PER_HOUR, HOST_HOURLY_CHARTS
+        count = -(-count // MINUTES_PER_HOUR)
+    last = int(backend.clock.now().timestamp() - _SETTLED_SECONDS) // step
     query = ChartQuery(
         first=last - count + 1, minutes=count, services=selected_services(view, call)
     )
     nodes = nodes_to_ask(view, selected_node(view, call))
-    hosts = HostQuery(backend, HOST_CHARTS.path())
+    hosts = HostQuery(backend, route.path())
     total: Minutes = [None] * count
     warnings = []
 
@@ -50,4 +54,4 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
     async with asyncio.TaskGroup() as group:
         for node in nodes:
             group.create_task(add(node), name="charts")
-    return charts_of(query, total, tuple(sorted(warnings)))
+    return charts_of(query, step, total, tuple(sorted(warnings)))

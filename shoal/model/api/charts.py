@@ -1,4 +1,4 @@
-"""`GET /shoal/v1/charts`: resource usage of services and nodes over the last day. Pure."""
+"""`GET /shoal/v1/charts`: resource usage of services and nodes, for up to 60 days. Pure."""
 
 from typing import Annotated
 
@@ -7,11 +7,13 @@ import msgspec
 from shoal.model.formats.json_names import docker_name
 
 STEP_SECONDS = 60
-KEPT_MINUTES = 24 * 60
+MINUTES_PER_HOUR = 60
+KEPT_MINUTES = KEPT_HOURS = 24 * 60
+"""Each of the two chart files has this many slots."""
 
 
 class ChartQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """The query that a manager sends to each node.
+    """The query that a manager sends to each node. For hourly charts, it counts hours.
 
     Attributes:
         first: the first minute of the range, in minutes since the Unix epoch.
@@ -64,10 +66,11 @@ def add_minutes(one: Minutes, other: Minutes) -> Minutes:
     return [a + b if a and b else a or b for a, b in zip(one, other, strict=True)]
 
 
-def charts_of(query: ChartQuery, minutes: Minutes, warnings: tuple[str, ...]) -> Charts:
+def charts_of(
+    query: ChartQuery, step: int, minutes: Minutes, warnings: tuple[str, ...]
+) -> Charts:
     series = {
         name: [None if usage is None else round(getattr(usage, name), 5) for usage in minutes]
         for name in Usage.__struct_fields__
     }
-    start = query.first * STEP_SECONDS
-    return Charts(start=start, step=STEP_SECONDS, series=series, warnings=warnings)
+    return Charts(start=query.first * step, step=step, series=series, warnings=warnings)

@@ -7,6 +7,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from agent.metrics.chart_file import FILE_BYTES, MAX_SERVICES, ChartFile
+from agent.metrics.hours import fill_hours
 from agent.metrics.ingress_requests import IngressRequests, parse_requests
 from agent.metrics.readings import HOST, ContainerReading, HostReading, Reading, usage_between
 from agent.metrics.recorder import ChartRecorder
@@ -110,13 +111,34 @@ async def test_each_minute_is_recorded_and_the_present_one_is_shown(tmp_path: Pa
 
     meter, recorded = Meter(datetime.fromtimestamp(119.999, UTC)), asyncio.Event()
     file, query = ChartFile(tmp_path / "charts"), ChartQuery(first=1, minutes=4, services=WEB)
-    recorder, usual = ChartRecorder(meter, file, meter), Usage(0.5, 300, 10)
+    recorder, usual = (
+        ChartRecorder(meter, file, ChartFile(tmp_path / "hours"), meter),
+        Usage(0.5, 300, 10),
+    )
     async with asyncio.TaskGroup() as group:
         running = group.create_task(recorder.run())
         await recorded.wait()
         assert file.read(query) == [usual, usual, None, None]
         assert await recorder.minutes(query) == [usual, usual, usual, None]
+        assert await recorder.hours(replace(query, first=0, minutes=2)) == [usual, None]
         running.cancel()
+
+
+def test_hours_have_peak_memory_all_restarts_and_mean_rates(tmp_path: Path) -> None:
+    minutes, hours = ChartFile(tmp_path / "minutes"), ChartFile(tmp_path / "hours")
+    minutes.reserve()
+    minutes.write(600, {HOST: Usage(1), "web": Usage(3, 100, requests=6, restarts=1)})
+    minutes.write(601, {HOST: Usage(1), "web": Usage(3, 700, restarts=2)})
+    minutes.write(659, {HOST: Usage(4)})
+    minutes.write(660, {HOST: Usage(9)})
+    query = ChartQuery(first=9, minutes=3)
+    fill_hours(minutes, hours, 11)
+    assert hours.read(query) == [None, Usage(2), None]
+    assert hours.read(replace(query, services=WEB))[1] == Usage(2, 700, requests=2, restarts=3)
+
+    minutes.write(600 + KEPT_MINUTES, {HOST: Usage(5)})
+    fill_hours(minutes, hours, 100)  # after days without power
+    assert hours.read(query) == [None, Usage(2), Usage(9)]
 
 
 def test_requests_are_summed_across_routers_and_traefik_restarts() -> None:

@@ -1,4 +1,4 @@
-// Resource usage charts for a service, an app, a node or the cluster, over up to 24 hours.
+// Resource usage charts for a service, an app, a node or the cluster, over up to 60 days.
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
@@ -14,6 +14,8 @@ const RANGES: Option[] = [
   ["", "Last hour"],
   ["360", "Last 6 hours"],
   ["1440", "Last 24 hours"],
+  ["10080", "Last 7 days"],
+  ["86400", "Last 60 days"],
 ];
 const REFRESH_MS = 60_000;
 // Refresh in mid-minute: rates over the first seconds of a minute are noisy.

@@ -24,6 +24,7 @@ const UNITS = {
   events: { format: (value) => `${value}`, least: 2, steps: WHOLE },
 } satisfies Record<string, Unit>;
 const HEIGHT = 170;
+const HOUR = 3600;
 
 export type Line = [label: string, tone: Tone, values: (number | null)[] | undefined];
 
@@ -70,7 +71,7 @@ export function Plot(props: Props) {
       <div class="plot">
         <div ref={box} class="muted" role="img" aria-label={`${title}: ${peaks.join(", ")}`} />
         {pointed !== null && (
-          <small>{timeOfDay(times[pointed] ?? 0, (times[1] ?? 0) - (times[0] ?? 0))}</small>
+          <small>{pointedTime(times[pointed] ?? 0, (times[1] ?? 0) - (times[0] ?? 0))}</small>
         )}
       </div>
     </Card>
@@ -79,6 +80,20 @@ export function Plot(props: Props) {
 
 function timeOfDay(seconds: number, step: number): string {
   return new Date(seconds * 1000).toTimeString().slice(0, step < 60 ? 8 : 5);
+}
+
+function day(seconds: number): string {
+  return new Date(seconds * 1000).toLocaleDateString("en", { month: "short", day: "numeric" });
+}
+
+function pointedTime(seconds: number, step: number): string {
+  return `${step < HOUR ? "" : `${day(seconds)}, `}${timeOfDay(seconds, step)}`;
+}
+
+/** Labels midnight with its date if the ticks are hours apart, and every tick if they are days apart. */
+function tickLabel(seconds: number, step: number): string {
+  const time = timeOfDay(seconds, step);
+  return step >= 24 * HOUR || (step >= HOUR && time === "00:00") ? day(seconds) : time;
 }
 
 function options(
@@ -115,7 +130,7 @@ function options(
         size: 24,
         space: 70,
         grid: { show: false },
-        values: (_, ticks, __, ___, step) => ticks.map((tick) => timeOfDay(tick, step)),
+        values: (_, ticks, __, ___, step) => ticks.map((tick) => tickLabel(tick, step)),
       },
       {
         ...axis,
