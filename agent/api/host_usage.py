@@ -46,6 +46,7 @@ def add_usage_route(
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
             unreachable_nodes=probe.unreachable,
+            failing_log_servers=engine.log_forwarding.failing_servers(),
         )
 
     async def serve(call: Call) -> web.StreamResponse:

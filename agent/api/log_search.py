@@ -43,8 +43,9 @@ class LogSearchHandler:
             changes = self._changes(
                 search, stack.enter_context(self._engine.events.subscribe())
             )
-            if not self._logs(search) and not self._engine.log_archive.may_have(
-                search.services
+            archive = self._engine.log_archive
+            if not self._logs(search) and (
+                search.skips_archive or not archive.may_have(search.services)
             ):
                 # Most nodes have no task of a given service: start no process until they do.
                 stream = await call.stream(CONTENT_TYPE)
@@ -52,7 +53,7 @@ class LogSearchHandler:
                 if not search.follow:
                     return stream.response
                 await anext(changes, None)
-                search = msgspec.structs.replace(search, after=search.after or "0")
+                search = msgspec.structs.replace(search, after=search.after or "0", tail=None)
             stack.enter_context(self._counted())
             async with self._reading:
                 running = await stack.enter_async_context(start_search(self._request(search)))

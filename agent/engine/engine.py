@@ -150,7 +150,7 @@ class Engine:
         )
         self.watches = Inotify()
         self.logs = LogReader(self.watches)
-        self._log_forwarding = LogForwarding(self.logs, self.plugins)
+        self.log_forwarding = LogForwarding(self.logs, self.plugins)
         self.lifecycle = self._new_lifecycle()
         self.replicated = ReplicatedVolumes(volumes, self.registry, self.lifecycle, clock)
         self._creator = ContainerCreator(
@@ -180,7 +180,7 @@ class Engine:
         )
 
     def _new_lifecycle(self) -> Lifecycle:
-        runtime, preparer, logs = self.runtime, self._preparer, self._log_forwarding
+        runtime, preparer, logs = self.runtime, self._preparer, self.log_forwarding
         return Lifecycle(
             runtime,
             ContainerStarter(runtime, self.networking, preparer, self.network_endpoints, logs),
@@ -201,7 +201,7 @@ class Engine:
         await asyncio.to_thread(self._settings.directory.mkdir, parents=True, exist_ok=True)
         self._stack.enter_context(self.logs)
         await self.plugins.open(self._stack)
-        await self._stack.enter_async_context(self._log_forwarding)
+        await self._stack.enter_async_context(self.log_forwarding)
         await self._stack.enter_async_context(self.lifecycle)
         await self._stack.enter_async_context(self.execs)
         return self

@@ -20,6 +20,8 @@ from agent.logs.reader import LogReader
 from agent.plugins.host import HostPlugins
 from agent.task_delays import reporting_delays
 from shoal.common.aio.background import TaskOwner
+from shoal.common.clock import monotonic
+from shoal.model.api.host_usage import FailingLogServer
 from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import is_log_plugin
 from shoal.model.plugins import short_name
@@ -40,6 +42,16 @@ class LogForwarding(TaskOwner):
         self._plugins = plugins
         self._rng = random.Random()  # noqa: S311 - delays, not secrets
         self._locks = WeakValueDictionary[str, asyncio.Lock]()
+        self._connections: set[Connection] = set()
+
+    def failing_servers(self) -> tuple[FailingLogServer, ...]:
+        """Return each server that lines are waiting for, with the longest wait."""
+        failures = [(one.failure, one.server) for one in self._connections if one.failure]
+        oldest = {server: failure for failure, server in sorted(failures, reverse=True)}
+        return tuple(
+            FailingLogServer(address=server, seconds=int(monotonic() - since), error=error)
+            for server, (since, error) in oldest.items()
+        )
 
     @asynccontextmanager
     async def starting(self, container: Container) -> AsyncIterator[None]:
@@ -89,7 +101,12 @@ class LogForwarding(TaskOwner):
                     with reporting_delays(partial(container.set_delay, "log")):
                         await self._plugin_logging.forwarder(container).run(ended)
                 else:
-                    await (await self._forwarder(container)).run(ended)
+                    forwarder = await self._forwarder(container)
+                    self._connections.add(forwarder.connection)
+                    try:
+                        await forwarder.run(ended)
+                    finally:
+                        self._connections.remove(forwarder.connection)
         except Exception:  # noqa: BLE001 it is logged
             _log.exception("log forwarding failed", container=container.id)
 

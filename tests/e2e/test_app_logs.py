@@ -49,9 +49,46 @@ def test_logs_of_a_removed_app_have_all_its_services_and_no_others(two: Cluster)
         lambda: [two.docker(host, "ps", "-q", "-f", "name=shop") for host in two.hosts],
         lambda left: not any(left),
     )
-    lines = shoal(two, "logs", "--all", "shop").stdout.splitlines()
+    assert not shoal(two, "logs", "shop", "--grep", "nothing").stdout
+    lines = shoal(two, "logs", "shop").stdout.splitlines()
     assert lines == ["web.1 | shop web", "db.1 | shop db"]
     assert "not found" in shoal(two, "logs", "--all", "sho", status=1).stderr
+
+
+def test_logs_are_searched_and_keep_their_bytes(two: Cluster) -> None:
+    script = (
+        r"printf '\033[31m\377\n'; head -c 2500000 /dev/zero | tr '\0' x; echo; seq 5000;"
+        " echo INFO order 1; echo ERROR order 2; echo ERROR other; exec sleep 600"
+    )
+    two.docker("m1", "service", "create", "-d", "--no-resolve-image", "--init", "--mode=global",
+               "--name=odd_web", "--label=com.docker.stack.namespace=odd",
+               "busybox", "sh", "-c", script)  # fmt: skip
+    command = [*two.shoal, "-H", two.hosts["m1"]["docker_host"], "logs", "--no-log-prefix"]
+
+    def logs(*words: str) -> list[bytes]:
+        return subprocess.check_output([*command, *words], timeout=120).splitlines()
+
+    eventually(lambda: logs("odd", "-n1"), lambda lines: lines == [b"ERROR other"] * 2)
+    lines = logs("odd/web.w1")
+    assert lines[:3] == [b"\x1b[31m\xff", b"x" * 2500000, b"1"]
+    assert len(lines) == 5005
+    found = logs("odd", "-t", "--since=1h", "--grep", r"order \d+", "--level=warn")
+    assert [line.partition(b" ")[2] for line in found] == [b"ERROR order 2"] * 2
+    assert not logs("odd", "--until=1h")
+    with subprocess.Popen([*command, "odd", "-fn1"], stdout=subprocess.PIPE) as follower:
+        try:
+            assert [follower.stdout.readline() for _ in range(2)] == [b"ERROR other\n"] * 2
+            container = container_of(two, "w1", "odd_web")
+            two.docker("w1", "exec", container, "sh", "-c", "echo new >/proc/1/fd/1")
+            assert follower.stdout.readline() == b"new\n"
+        finally:
+            follower.terminate()
+    charts = two.call("m1", "/shoal/v1/charts?minutes=86400&app=odd")
+    assert (charts["Step"], len(charts["Series"]["memory"]), charts["Warnings"]) == (
+        3600,
+        1440,
+        [],
+    )
 
 
 def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> None:
@@ -73,9 +110,19 @@ def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> 
         ("--log-opt=tag=a", "name a log driver"),
     ):
         assert reason in shoal(two, *command, wrong, status=1).stderr
-    assert shoal(two, *command).stdout == "local\nmax-size=7m\n"
+    assert shoal(two, *command).stdout.startswith("local\nmax-size=7m\n")
     assert '"max-size":"7m"' in log_config("plain")
     assert '"json-file"' in log_config("own", "--log-driver=json-file")
+    shoal(two, *command, "syslog", "--opt", "syslog-address=tcp://127.0.0.1:1")
+    setting, outdated, own = shoal(two, *command).stdout.split("\n\n")
+    assert setting.endswith("syslog-format=rfc5424micro\ntag={{.Name}}")
+    assert ("logged_plain" in outdated, "logged_own" in own) == (True, True)
+    create(two, "logged", "sent", "m1")
+    (server,) = eventually(
+        lambda: two.call("m1", "/shoal/usage").get("FailingLogServers"), bool
+    )
+    assert server["Address"] == "127.0.0.1:1"
+    assert "logged_sent" not in shoal(two, *command).stdout
     shoal(two, *command, "--reset")
     assert settings() == before
 
@@ -91,5 +138,6 @@ def test_logs_warn_once_about_a_node_that_is_down(two: Cluster) -> None:
             done = shoal(two, "logs", "blog", *flags, status=1)
             assert "blog web" in done.stdout
             assert done.stderr == "shoal: Lines of w1 are missing: the node is down\n"
+        assert not shoal(two, "logs", "blog/web").stderr
     finally:
         two.sandbox("start", "w1")

@@ -1,6 +1,7 @@
 """The connection to a log server: opened for the first message, and again after an error."""
 
 import asyncio
+import errno
 import socket
 import ssl
 from collections.abc import Mapping
@@ -9,6 +10,7 @@ from typing import Any
 import msgspec
 
 from shoal.common.aio.unix_connections import open_unix_streams
+from shoal.common.clock import monotonic
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.logs.forwarding import Address
 
@@ -24,10 +26,15 @@ class Message(msgspec.Struct, frozen=True):
 
 
 class Connection:
-    """Sends messages in order. Messages that a server has not read when it stops are lost."""
+    """Sends messages in order. Messages that a server has not read when it stops are lost.
+
+    Attributes:
+        failure: while no message gets through, when that began and the latest reason.
+    """
 
     def __init__(self, address: Address, options: Mapping[str, str]) -> None:
         self._address = address
+        self.failure: tuple[float, str] | None = None
         self._options = options
         self._datagrams: socket.socket | None = None
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
@@ -44,9 +51,19 @@ class Connection:
                     await self._send_datagram(message)
                 else:
                     await self._write(message)
-        except BaseException:
+        except BaseException as error:
             self.close()
+            if isinstance(error, OSError) and error.errno != errno.EMSGSIZE:
+                since = self.failure[0] if self.failure else monotonic()
+                self.failure = since, str(error) or "it does not respond"
             raise
+        self.failure = None
+
+    @property
+    def server(self) -> str:
+        """The server's host and port, or its socket's path."""
+        host, port = self._address.host, self._address.port
+        return self._address.path or (f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
 
     def close(self) -> None:
         """Close the connection; the next `send` opens it again."""

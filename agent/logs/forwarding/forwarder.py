@@ -112,7 +112,7 @@ class Forwarder:
     ) -> None:
         self._directory = directory
         self._encode = encode
-        self._connection = connection
+        self.connection = connection
         self._is_removed = is_removed
         self._logs = logs
         self._rng = rng
@@ -130,7 +130,7 @@ class Forwarder:
                         return
                     position.advance(line)
         finally:
-            self._connection.close()
+            self.connection.close()
             position.close()
 
     async def _send_line(self, line: LogLine) -> bool:
@@ -157,7 +157,7 @@ class Forwarder:
         delays, warned = RETRIES.delays(self._rng), False
         while True:
             try:
-                await self._connection.send(message)
+                await self.connection.send(message)
             except OSError as error:
                 if error.errno == errno.EMSGSIZE:
                     raise

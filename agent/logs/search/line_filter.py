@@ -21,6 +21,7 @@ class LineFilter:
         self._levels = LEVELS[LEVELS.index(search.level) :]
         self._includes_time = search.includes_time
         self._host = host
+        self._is_whole = search.whole
 
     def select(self, task: str, lines: Iterable[LogLine]) -> list[LogEntry]:
         entries = []
@@ -33,6 +34,7 @@ class LineFilter:
             if (surplus := len(text) - MAX_TEXT_LENGTH) > 0:
                 text = f"{text[:MAX_TEXT_LENGTH]}… ({surplus} more characters)"
             if self._includes_time(time := line.time):
+                has_data = self._is_whole and line.data != f"{text}\n".encode()
                 entries.append(
                     LogEntry(
                         time=time,
@@ -41,6 +43,8 @@ class LineFilter:
                         stream=line.stream,
                         level=level,
                         text=text,
+                        data=line.data if has_data else b"",
+                        offset=line.offset if self._is_whole else 0,
                     )
                 )
         return entries

@@ -11,6 +11,8 @@ from contextlib import closing
 from operator import itemgetter
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from agent.logs.archive_layout import ArchivedLog, archived_logs
 from agent.logs.files import LOG, OpenLog
 from agent.logs.lines import LineAssembler, LogLine
@@ -103,6 +105,8 @@ class HostLogs:
     def _all_steps(self) -> Iterator[Iterable[_Step]]:
         for container in self._request.containers:
             yield self._container_steps(container)
+        if self._search.skips_archive:
+            return
         present = {container.task for container in self._request.containers}
         for log in archived_logs(self._archive):
             if log.task not in present and self._search.includes_task(log.task):
@@ -115,7 +119,7 @@ class HostLogs:
         size = log.end
         if container.running and self._search.follow:
             self._tails[task] = Tail(log, size, begun_lines(log, size))
-            yield from self._steps(task, blocks(log, size, self._search))
+            yield from self._steps(task, self._blocks(task, log, size))
         else:
             self._read_until[task] = time_before(log, size)
             yield from self._whole_log_steps(task, log, size)
@@ -130,11 +134,22 @@ class HostLogs:
 
     def _whole_log_steps(self, task: str, log: OpenLog, size: int) -> Iterator[_Step]:
         with closing(log):
-            lines = self._steps(task, blocks(log, size, self._search))
+            lines = self._steps(task, self._blocks(task, log, size))
             begun = begun_lines(log, size).unfinished_lines
             unfinished = [self._steps(task, [[line]]) for line in begun]
             in_order = (lines, *unfinished)  # breaks ties between lines with the same time
             yield from self._merged(*(in_order if self._search.after else in_order[::-1]))
+
+    def _blocks(self, task: str, log: OpenLog, size: int) -> Iterator[list[LogLine]]:
+        """With `tail`, first read backwards to the time after which there are enough lines."""
+        search, count, reached = self._search, 0, ""
+        if search.tail is not None and search.after:
+            for at, entry in self._steps(task, blocks(log, size, replace(search, after=""))):
+                if at <= search.after or (count >= search.tail and at != reached):
+                    return blocks(log, size, replace(search, after=max(at, search.after)))
+                if entry is not None:
+                    count, reached = count + 1, at
+        return blocks(log, size, search)
 
     def _steps(self, task: str, read: Iterable[list[LogLine]]) -> Iterator[_Step]:
         for lines in filter(None, read):
@@ -168,7 +183,7 @@ def _pages_of(entries: list[LogEntry]) -> Iterator[LogPage]:
     """Split new lines into pages small enough not to stall a manager."""
     start = characters = 0
     for end, entry in enumerate(entries, 1):
-        characters += len(entry.text)
+        characters += len(entry.text) + len(entry.data)
         is_full = end - start >= MAX_LIMIT or characters >= MAX_PAGE_CHARACTERS
         if end == len(entries) or (is_full and entries[end].time != entry.time):
             yield LogPage(lines=tuple(entries[start:end]))

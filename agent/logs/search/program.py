@@ -44,8 +44,8 @@ def main() -> None:
             return line_filter.select(task, lines)
 
     with closing(HostLogs(request, select_in_time)) as logs:
-        resumes = search.follow and search.after
-        _write(islice(logs.pages(_PAGE_SECONDS), None if resumes else 1))
+        is_whole = search.whole or (search.follow and search.after)
+        _write(islice(logs.pages(_PAGE_SECONDS), None if is_whole else 1))
         for message in messages if search.follow else ():
             if message is None:
                 _write(logs.new_pages())

@@ -5,6 +5,7 @@ The nodes run the search; the manager never compiles the pattern.
 
 import asyncio
 import re
+from collections.abc import AsyncIterator
 from contextlib import aclosing
 
 import msgspec
@@ -13,6 +14,7 @@ from aiohttp import web
 from manager.access.app_views import service_names
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
+from manager.api.observability.log_history import merged_history
 from manager.api.observability.selection import (
     nodes_to_ask,
     removed_app_prefixes,
@@ -45,6 +47,7 @@ from shoal.model.logs.search import (
 from shoal.model.objects import Node
 
 _RETRY_SECONDS = 2.0
+_MAX_TAIL = 10**9
 
 
 async def serve_logs(backend: Backend, call: Call) -> web.StreamResponse:
@@ -89,7 +92,10 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         raise InvalidArgument(
             f"level: {level!r} is not one of {', '.join(LEVELS[1:])}", field="level"
         )
-    if call.flag("follow") and (call.text("after") or call.text("before")):
+    whole, tail = call.flag("whole"), call.number("tail", -1)
+    if call.text("tail") and not (whole and 0 <= tail <= _MAX_TAIL):
+        raise InvalidArgument(f"tail: it needs whole=1, and 0 to {_MAX_TAIL}", field="tail")
+    if call.flag("follow") and ((call.text("after") and not whole) or call.text("before")):
         raise InvalidArgument("follow cannot be combined with after or before", field="follow")
     view = backend.operations.memory
     prefixes = removed_app_prefixes(view, call)
@@ -101,11 +107,14 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
         ignore_case=call.flag("ignorecase"),
         also_as_text=not call.text("regex"),
         level=level,
-        after=time("after"),
+        after=time("after") or ("0" if whole else ""),
         before=time("before"),
         limit=limit,
         follow=call.flag("follow"),
         ended=call.flag("ended"),
+        whole=whole,
+        tail=None if tail < 0 else tail,
+        skips_archive=not call.flag("archived", default=True),
     )
 
 
@@ -127,25 +136,47 @@ class _ClusterSearch:
         self._broken: dict[NodeID, str] = {}
         self._skipped: tuple[str, ...] = ()
         self._first_page = LogPage()
-        self._awaited = {target.id for target in nodes_to_ask(self._memory, node)}
+        self._nodes = [
+            one for one in nodes_to_ask(self._memory, node) if self._may_have_lines(one)
+        ]
+        self._awaited = {target.id for target in self._nodes}
+        self._history = {one.id: asyncio.Queue[LogPage](1) for one in self._nodes}
         self._all_answered = asyncio.Event()
+
+    def _may_have_lines(self, node: Node) -> bool:
+        """Without the archives, a node that has no task of the services need not be up."""
+        search = self._search
+        if not (search.skips_archive and search.services) or (
+            search.follow and node.is_connected
+        ):
+            return True
+        tasks = self._memory.tasks_of_node(node.id)
+        services = filter(None, (self._memory.service(task.service_id) for task in tasks))
+        return any(service.spec.name in search.services for service in services)
 
     async def serve(self, call: Call) -> web.StreamResponse:
         async with asyncio.TaskGroup() as group:
-            for node in nodes_to_ask(self._memory, self._node):
+            for node in self._nodes:
                 group.create_task(self._read(node), name="log search")
             if self._search.follow:
                 group.create_task(
                     self._add_new_hosts(group, set(self._awaited)), name="new hosts"
                 )
-            if self._awaited:
-                await self._all_answered.wait()
+            pages = merged_history(self._history) if self._search.whole else self._one_page()
+            first = await anext(pages)  # a refusal is raised before the response begins
             stream = await call.stream(CONTENT_TYPE)
-            await stream.json(self._first_page)
+            await stream.json(first)
+            async for page in pages:
+                await stream.json(page)
             while self._search.follow:
                 lines = await self._lines.get()
                 await stream.json(LogPage(lines=lines, warnings=self._warnings()))
         return stream.response
+
+    async def _one_page(self) -> AsyncIterator[LogPage]:
+        if self._awaited:
+            await self._all_answered.wait()
+        yield self._first_page
 
     async def _add_new_hosts(self, group: asyncio.TaskGroup, known: set[NodeID]) -> None:
         with self._memory.woken_by(Node) as changed:
@@ -161,8 +192,11 @@ class _ClusterSearch:
         """Read one node's logs; with `follow`, reconnect after a failure."""
         while True:
             failure = ClusterError("its response was cut off")
+            reached = self._reached.get(node.id)
             try:
                 await self._read_once(node.id)
+                if node.id in self._awaited and self._reached.get(node.id) != reached:
+                    continue  # an agent before 0.4 sends one page of the whole
             except ClusterError as error:
                 failure = error
             is_first, is_refused = (
@@ -170,10 +204,10 @@ class _ClusterSearch:
                 isinstance(failure, InvalidArgument),
             )
             reason = f"of {node.hostname or node.id} are missing: {failure}"
-            if is_first and is_refused:
+            if is_first and is_refused and node.id not in self._reached:
                 raise failure
             if is_first:
-                self._add_first(node.id, LogPage(warnings=(f"Lines {reason}",)))
+                await self._add_first(node.id, LogPage(warnings=(f"Lines {reason}",)))
             if not self._search.follow or self._memory.node(node.id) is None:
                 return
             if node.id not in self._broken or is_refused:
@@ -185,16 +219,19 @@ class _ClusterSearch:
 
     async def _read_once(self, node: NodeID) -> None:
         search, reached = self._search, self._reached
-        if node not in self._awaited:
+        if node not in self._awaited or node in reached:
             search = msgspec.structs.replace(
-                search, after=reached.get(node) or self._started_at
+                search,
+                after=reached.get(node) or self._started_at,
+                tail=None,
+                skips_archive=search.skips_archive and not search.follow,
             )
         async with aclosing(self._hosts.answers(node, search, LogPage)) as pages:
             async for whole in pages:
                 page, last = self._visible(whole), whole.lines[-1].time if whole.lines else ""
                 reached[node] = max(reached.get(node, ""), last, page.next)
                 if node in self._awaited:
-                    self._add_first(node, page)
+                    await self._add_first(node, page)
                     continue
                 self._skipped = page.warnings or self._skipped
                 if self._broken.pop(node, "") or page.lines or page.warnings:
@@ -219,8 +256,14 @@ class _ClusterSearch:
         service = self._memory.service_named(line.task.partition(".")[0])
         return service is None and self._search.includes_task(line.task)
 
-    def _add_first(self, node: NodeID, page: LogPage) -> None:
-        self._first_page = merge_pages(self._search, self._first_page, page)
+    async def _add_first(self, node: NodeID, page: LogPage) -> None:
+        """Take a page of the lines that a node already had."""
+        if self._search.whole:
+            await self._history[node].put(page)
+            if page.next:
+                return
+        else:
+            self._first_page = merge_pages(self._search, self._first_page, page)
         self._awaited.remove(node)
         if not self._awaited:
             self._all_answered.set()

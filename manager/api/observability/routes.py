@@ -4,6 +4,7 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.api.observability.charts import gather_charts
+from manager.api.observability.log_driver import log_driver_status
 from manager.api.observability.log_search import serve_logs
 from manager.api.observability.metrics import manager_samples
 from shoal.common.engine_http.call import Call
@@ -20,6 +21,12 @@ class ObservabilityHandlers:
     @handles(shoal_routes.LOG_SEARCH)
     async def logs(self, call: Call) -> web.StreamResponse:
         return await serve_logs(self._backend, call)
+
+    @handles(shoal_routes.LOG_DRIVER_STATUS)
+    async def log_driver(self, call: Call) -> web.StreamResponse:
+        memory = (await self._backend.read(call)).memory
+        driver = memory.loaded_cluster().spec.task_defaults.log_driver
+        return call.json(log_driver_status(memory, driver))
 
     @handles(shoal_routes.CHARTS)
     async def charts(self, call: Call) -> web.StreamResponse:

@@ -22,6 +22,7 @@ from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems
+from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.reboots import reboot_problems
@@ -82,6 +83,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *unreachable_nodes(view, facts),
         *copied_nodes(view),
         *hosts.ignored_memory_limits(view, facts),
+        *unreachable_log_servers(view, facts),
         *hosts.taken_ports(view),
         *(p for p in replication_problems(view) if not shutdowns.is_expected(view, p)),
         *reboot_problems(view, facts.now),

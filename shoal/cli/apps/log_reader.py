@@ -1,16 +1,20 @@
-"""Reads the log of a service, or of one of its tasks, line by line."""
+"""Reads logs: through the search of all nodes, or one service's as `docker` does."""
 
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
+from contextlib import aclosing
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from shoal.cli.apps.targets import node_names, service_spec
 from shoal.cli.client.api import Client, Query
+from shoal.cli.client.json_lines import json_lines
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.apps import ServiceStatus
 from shoal.model.api.shoal_routes import LOG_SEARCH
-from shoal.model.errors import NotFound, Unavailable
+from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.logs.search import MAX_LIMIT, LogPage
 
 _PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
@@ -27,7 +31,7 @@ class LogLine(NamedTuple):
 
 
 async def read_log(
-    client: Client, service: ServiceStatus, query: Query, task_id: str = ""
+    client: Client, service: ServiceStatus, query: Mapping[str, str], task_id: str = ""
 ) -> AsyncIterator[list[LogLine]]:
     """Stream log lines. Raise Unavailable at the end if a node's logs are missing."""
     container = (await service_spec(client, service)).task_template.container_spec
@@ -55,19 +59,50 @@ async def _missing_lines(client: Client, service: ServiceStatus, reasons: str) -
     )
 
 
-async def read_kept_logs(
-    client: Client, selection: Query, since: str
+async def search_logs(
+    client: Client, query: Sequence[tuple[str, str]], after: str, *, follow: bool
 ) -> AsyncIterator[LogPage]:
-    """Yield the logs of the exited or removed tasks of a `service` or `app`, oldest first."""
-    query = {**selection, "ended": "1", "limit": str(MAX_LIMIT)}
-    after = since or "1"
-    while after:
+    """Yield all matching lines by time, up to a page without `next`; then, maybe, new ones."""
+    words = [*query, ("whole", "1"), ("limit", str(MAX_LIMIT))]
+    if not follow:
+        asked = ""
+        while after != asked:  # a manager before 0.4 sends one page for each request
+            asked = after
+            async for page in _pages(client, [*words, ("after", asked)]):
+                after = page.next
+                yield page
+            if not after:
+                return
+    else:
         try:
-            page = await client.get(LOG_SEARCH.path(), LogPage, query={**query, "after": after})
-        except NotFound:
-            return  # older versions do not retain logs
+            async for page in _pages(client, [*words, ("after", after), ("follow", "1")]):
+                yield page
+        except InvalidArgument as error:
+            if "follow cannot be combined" not in str(error):
+                raise
+            async for page in _follow_on_old_manager(client, query, after):
+                yield page
+    raise Unavailable(f"the manager at {client.url} has stopped responding")
+
+
+async def _follow_on_old_manager(
+    client: Client, query: Sequence[tuple[str, str]], after: str
+) -> AsyncIterator[LogPage]:
+    """Before 0.4, a follower begins with the last lines, of which some were read already."""
+    async for page in search_logs(client, query, after, follow=False):
+        after = page.lines[-1].time if page.lines else after
         yield page
-        after = page.next
+    async for page in _pages(client, [*query, ("limit", str(MAX_LIMIT)), ("follow", "1")]):
+        yield replace(page, lines=tuple(line for line in page.lines if line.time > after))
+
+
+async def _pages(client: Client, query: Query) -> AsyncGenerator[LogPage, None]:
+    async with (
+        client.stream("GET", LOG_SEARCH.path(), query=query) as chunks,
+        aclosing(json_lines(chunks, LogPage, silence=None)) as pages,
+    ):
+        async for page in pages:
+            yield page
 
 
 def _parse(line: bytes) -> LogLine:

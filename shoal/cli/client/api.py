@@ -4,7 +4,7 @@ An error response raises the matching `ClusterError` with the host's message; a 
 raises `Unavailable`. Callers set their own timeouts.
 """
 
-from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
@@ -20,7 +20,7 @@ from shoal.common.engine_http.unix_client import UnixClient
 from shoal.model.errors import Internal, InvalidArgument, NotFound
 
 T = TypeVar("T")
-Query = Mapping[str, str]
+Query = Mapping[str, str] | Sequence[tuple[str, str]]
 _UNKNOWN_ROUTE = "page not found"
 
 

@@ -1,29 +1,27 @@
 """`shoal cluster log-driver`: the log driver of services that set none."""
 
 import argparse
-from typing import Any
 
 import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.cluster.nodes import ObjectVersion, list_nodes
+from shoal.cli.client.newer_routes import get_if_served
+from shoal.cli.cluster.nodes import list_nodes
+from shoal.cli.cluster.own_name import Swarm
 from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
-from shoal.model.api.docker_routes import SWARM_INSPECT, SWARM_UPDATE
+from shoal.model.api.docker_routes import SWARM_INSPECT
+from shoal.model.api.log_driver import LogDriverStatus
+from shoal.model.api.shoal_routes import LOG_DRIVER_STATUS
 from shoal.model.errors import FailedPrecondition, InvalidArgument
-from shoal.model.formats.json_names import SwarmJSON
+from shoal.model.logs.forwarding import FORWARDING_DRIVERS
 from shoal.model.logs.options import DRIVERS, is_log_plugin, logging_fault
 from shoal.model.plugins import LOG
 from shoal.model.spec.cluster import ClusterSpec, TaskDefaults
 from shoal.model.spec.task import LogDriver
 
-_EFFECT = "Running tasks keep their log driver. Replace them with `shoal app restart APP`."
-
-
-class _Swarm(SwarmJSON, frozen=True, kw_only=True):
-    version: ObjectVersion
-    spec: dict[str, Any]  # sent back as it is, with the fields of a newer version
+_DEFAULTS = {"syslog": {"syslog-format": "rfc5424micro"}}
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -38,7 +36,9 @@ def add_commands(commands: Subcommands) -> None:
     )
     change.add_argument("--reset", action="store_true", help="go back to json-file")
     parser.add_argument(
+        "--opt",
         "--log-opt",
+        dest="log_opt",
         action="append",
         default=[],
         type=_option,
@@ -59,17 +59,39 @@ def _option(text: str) -> tuple[str, str]:
 async def _log_driver(client: Client, arguments: argparse.Namespace) -> int:
     wanted = None
     if arguments.driver is not None or arguments.log_opt:
-        wanted = LogDriver(name=arguments.driver or "", options=dict(arguments.log_opt))
+        wanted = _with_defaults(arguments.driver or "", dict(arguments.log_opt))
         await _check(client, wanted)
-    swarm = await client.get(SWARM_INSPECT.path(), _Swarm)
+    swarm = await client.get(SWARM_INSPECT.path(), Swarm)
     if wanted is None and not arguments.reset:
         _print(msgspec.convert(swarm.spec, ClusterSpec).task_defaults.log_driver)
-        return 0
-    spec = {**swarm.spec, "TaskDefaults": TaskDefaults(log_driver=wanted)}
-    query = {"version": str(swarm.version.index)}
-    await client.send("POST", SWARM_UPDATE.path(), body=spec, query=query)
-    print(f"New tasks use the log driver {wanted.name if wanted else 'json-file'}.\n{_EFFECT}")
+    else:
+        await swarm.update(client, TaskDefaults=TaskDefaults(log_driver=wanted))
+        print(f"New tasks use the log driver {wanted.name if wanted else 'json-file'}.")
+    await _print_exceptions(client)
     return 0
+
+
+def _with_defaults(name: str, options: dict[str, str]) -> LogDriver:
+    """Give each line on a log server its service, slot and node."""
+    tag = {"tag": "{{.Name}}"} if name in FORWARDING_DRIVERS else {}
+    return LogDriver(name=name, options=tag | _DEFAULTS.get(name, {}) | options)
+
+
+async def _print_exceptions(client: Client) -> None:
+    status = await get_if_served(client, LOG_DRIVER_STATUS.path(), LogDriverStatus)
+    if status is None:
+        print("\nRunning tasks keep their log driver. This manager is too old to list them.")
+        return
+    outdated = (
+        "These services get it when their tasks are replaced, as by `shoal app restart APP`:"
+    )
+    own = "These services do not use it, because they have `logging` of their own:"
+    for title, names in (
+        (outdated, status.outdated),
+        (own, status.own if status.driver else ()),
+    ):
+        if names:
+            print(f"\n{title}", *(f"  {printable(name)}" for name in names), sep="\n")
 
 
 async def _check(client: Client, driver: LogDriver) -> None:

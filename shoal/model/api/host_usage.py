@@ -23,6 +23,14 @@ class FailingRoute(SwarmJSON, frozen=True, kw_only=True):
     last_error_at: datetime
 
 
+class FailingLogServer(SwarmJSON, frozen=True, kw_only=True):
+    """A log server for which a line of this host has been waiting for `seconds`."""
+
+    address: str
+    seconds: int
+    error: str
+
+
 class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     """A host's usage.
 
@@ -49,6 +57,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     failing_routes: tuple[FailingRoute, ...] = ()
     unreachable_nodes: tuple[str, ...] = ()
     ignores_memory_limits: bool = False
+    failing_log_servers: tuple[FailingLogServer, ...] = ()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

@@ -32,6 +32,10 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         after: return the oldest lines after this time; if empty, return the newest lines.
         before: all lines are before this time.
         ended: exclude running tasks.
+        whole: send all pages after `after`, each line with its exact bytes. Agents before 0.4
+            ignore this and the next two.
+        tail: earlier lines than this many of each task may be left out.
+        skips_archive: leave out the tasks whose containers were removed.
     """
 
     services: frozenset[str] = frozenset()
@@ -46,6 +50,9 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     limit: Annotated[int, msgspec.Meta(ge=1, le=MAX_LIMIT)] = DEFAULT_LIMIT
     follow: bool = False
     ended: bool = False
+    whole: bool = False
+    tail: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    skips_archive: bool = False
 
     def includes_task(self, name: str) -> bool:
         service, task = name.partition(".")[0], name.rpartition(".")[2]
@@ -57,8 +64,15 @@ class LogSearch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return time > self.after and (not self.before or time < self.before)
 
 
-class LogEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=docker_name):
-    """One line, without its line break; `task` and `host` are names."""
+class LogEntry(
+    msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=docker_name, omit_defaults=True
+):
+    """One line, without its line break; `task` and `host` are names.
+
+    Attributes:
+        data: with `whole`, its bytes, unless those are `text` and a line break.
+        offset: with `whole`, how many bytes of a very long line were in earlier entries.
+    """
 
     time: str
     task: str
@@ -66,6 +80,8 @@ class LogEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=docke
     stream: str
     level: Level
     text: str
+    data: bytes = b""
+    offset: int = 0
 
 
 class LogPage(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
@@ -96,7 +112,7 @@ class PageWriter:
 
     def add(self, line: LogEntry) -> None:
         self._lines.append(line)
-        self._characters += len(line.text)
+        self._characters += len(line.text) + len(line.data)
 
     def page(self, stopped_at: str = "", warnings: tuple[str, ...] = ()) -> LogPage:
         lines = self._lines if self._search.after else reversed(self._lines)

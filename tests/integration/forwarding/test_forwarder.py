@@ -92,8 +92,12 @@ async def test_lines_are_delivered_once_server_is_available(log: Log, server: Se
     async with asyncio.TaskGroup() as group:
         group.create_task(sending.run(ended))
         await asyncio.sleep(0.2)
+        async with asyncio.timeout(20):
+            while sending.connection.failure is None:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
         async with server.up():
             await server.until("one", "two")
+            assert sending.connection.failure is None
             log.write("three")
             await server.until("one", "two", "three")
             log.write("last words")

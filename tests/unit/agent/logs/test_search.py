@@ -86,6 +86,17 @@ def test_pages_of_two_hosts_have_each_line_once(
     assert max(len(page.lines) for page in pages) < 200
 
 
+@pytest.mark.parametrize(("tail", "kept"), [(0, ""), (1, "e"), (2, "cde"), (9, "abcde")])
+def test_tail_skips_earlier_times_of_each_task(tmp_path: Path, tail: int, kept: str) -> None:
+    host = Host(tmp_path)
+    for task in ("web.1.a", "web.2.b"):
+        host.log(task, list(map(out, (1, 2, 3, 3, 4), "abcde")))
+    host.remove("web.2.b")
+    search = LogSearch(after="0", whole=True, tail=tail)
+    assert sorted(texts(host.page(search, 999))) == sorted(2 * kept)
+    assert texts(host.page(replace(search, skips_archive=True), 999)) == list(kept)
+
+
 def test_a_follower_loses_and_repeats_nothing(tmp_path: Path) -> None:
     host = Host(tmp_path)
     first = host.log("web.1.a", [out(1, "old"), out(2, "last"), part(3, "in ")])

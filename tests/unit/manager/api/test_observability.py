@@ -1,18 +1,25 @@
 """Logs and charts report unreachable nodes, and reject invalid queries."""
 
+from contextlib import aclosing
 from pathlib import Path
 
+import msgspec
 import pytest
+from aiohttp import web
 
 from manager.api.observability import selection
+from shoal.cli.client.api import Client
+from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.errors import Unavailable
+from shoal.model.logs.search import LogEntry, LogPage, LogSearch
 from shoal.model.store_usage import StoreUsage
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 
 
-@pytest.mark.parametrize("route", ["logs", "charts"])
+@pytest.mark.parametrize("route", ["logs", "logs?whole=1", "charts", "charts?minutes=86400"])
 async def test_warnings_name_nodes_whose_data_is_missing(tmp_path: Path, route: str) -> None:
     async with manager_api(tmp_path) as (manager, client), EngineServer(Router()) as old_agent:
         manager.agents.sockets[WORKER] = tmp_path / "w1"
@@ -20,6 +27,45 @@ async def test_warnings_name_nodes_whose_data_is_missing(tmp_path: Path, route: 
         m1, _, w1 = sorted((await client.get(f"/shoal/v1/{route}"))["Warnings"])
     assert "of m1 are missing" in m1
     assert w1.endswith("of w1 are missing: it runs an earlier version of Shoal")
+
+
+@pytest.mark.parametrize("is_old", [True, False])
+async def test_whole_logs_of_nodes_are_merged_by_time(tmp_path: Path, is_old: bool) -> None:
+    def agent(times: range) -> Router:
+        async def serve(call: Call) -> web.StreamResponse:
+            search, stream = (
+                call.json_query("query", LogSearch),
+                await call.stream("text/plain"),
+            )
+            left = [time for time in map("1{:03}".format, times) if time > search.after]
+            for start in range(0, 1 if is_old else len(left), 7):
+                lines = tuple(
+                    LogEntry(time=time, task="a.1.b", host="", stream="", level="", text="")
+                    for time in left[start : start + 7]
+                )
+                stop = lines[-1].time if left[start + 7 :] else ""
+                await stream.json(LogPage(lines=lines, next=stop))
+            return stream.response
+
+        router = Router()
+        router.bind(HOST_LOG_SEARCH, serve)
+        return router
+
+    async with (
+        manager_api(tmp_path) as (manager, _),
+        EngineServer(agent(range(0, 90, 3))) as one,
+        EngineServer(agent(range(1, 40, 2))) as other,
+        aclosing(Client("manager", str(tmp_path / "manager.sock"))) as client,
+    ):
+        for node, server in ((WORKER, one), (manager.operations.me, other)):
+            manager.agents.sockets[node] = tmp_path / node
+            await server.serve_unix(tmp_path / node)
+        body = await client.send("GET", "/shoal/v1/logs", query={"whole": "1"})
+    pages = [msgspec.json.decode(line, type=LogPage) for line in body.splitlines()]
+    times = [int(line.time) - 1000 for page in pages for line in page.lines]
+    assert times == sorted([*range(0, 90, 3), *range(1, 40, 2)])
+    assert [bool(page.next) for page in pages] == [True] * (len(pages) - 1) + [False]
+    assert sum(len(page.warnings) for page in pages) == 1
 
 
 async def test_logs_of_a_removed_app_are_hidden_from_users_limited_to_apps(
@@ -40,7 +86,8 @@ async def test_invalid_query_is_rejected_with_reason(tmp_path: Path) -> None:
         "logs?follow=1&after=1h": "cannot be combined with after",
         "logs?search=" + "a" * 1001: "at most 1000",
         "logs?app=nosuch": "has no services",
-        "charts?minutes=1441": "between 1 and 1440",
+        "charts?minutes=86401": "between 1 and 86400",
+        "logs?whole=1&tail=-2": "tail",
     }
     async with manager_api(tmp_path) as (_, client):
         for query, reason in refusals.items():

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import standing_of
-from shoal.model.api.host_usage import HostUsage
+from shoal.model.api.host_usage import FailingLogServer, HostUsage
 from shoal.model.api.problems import Problem, is_alerted
 from shoal.model.backup import LastBackup
 from shoal.model.container import Mount
@@ -203,6 +203,18 @@ def test_memory_limit_on_a_node_without_the_controller_is_a_warning() -> None:
     (problem,) = problems(service, task, usages=usages)
     assert problem.severity == "warning"
     assert "web can use all of its memory" in problem.reason
+
+
+def test_log_server_is_a_problem_after_five_minutes() -> None:
+    def after(seconds: int):
+        server = FailingLogServer(address="logs:514", seconds=seconds, error="refused")
+        usages = {"n1": HostUsage(failing_log_servers=(server,))}
+        return problems(WEB, make_task(state=TaskState.RUNNING), usages=usages)
+
+    assert not after(299)
+    (problem,) = after(300)
+    assert problem.title == "The log server logs:514 is unreachable"
+    assert "refused" in problem.reason
 
 
 def test_quorum_at_risk_and_quorum_loss_are_reported() -> None:

@@ -50,7 +50,9 @@ function MeasuredPaths({ nodeID }: { nodeID?: string }) {
     const timer = setInterval(() => setRound((last) => last + 1), MEASURE_MS);
     return () => clearInterval(timer);
   }, []);
-  const unreachable = problems.filter(({ Kind }) => Kind === "node-unreachable").map(({ ID }) => ID);
+  const unreachable = problems
+    .filter(({ ID, Kind }) => Kind === "node-unreachable" && !ID.startsWith("log-server/"))
+    .map(({ ID }) => ID);
   const revision = [round, ...nodes.map(({ ID, State }) => ID + State), ...unreachable].join();
   const health = useGet<MeshHealth>("/shoal/v1/mesh/health?mtu=1", revision);
   return (
