@@ -243,7 +243,6 @@ class _LogPrinter:
             self._names[task_id] = f"{_key_in_app(app, service)}.{place}"
             if is_past and not self._arguments.all:
                 self._hidden.add(task_id)
-        self._learn_names(())
 
     def _joined(self, lines: Iterable[LogEntry], *, is_last: bool) -> Iterator[LogEntry]:
         """Put the parts of very long lines together."""

@@ -108,6 +108,15 @@ def test_task_pages_show_charts_stats_shell_and_files(
         cpu = page.get_by_role("region", name="CPU")
         expect(cpu).to_contain_text(re.compile(r"Used [\d.]+ of \d+ cores?"))
 
+    dashboard.go("/charts")
+    for label in ("Last 7 days", "Last 60 days"):
+        with page.expect_response(re.compile(r"/charts\?minutes=\d{5}")) as response:
+            page.get_by_label("Time", exact=True).select_option(label=label)
+        assert response.value.json()["Step"] == 3600
+        expect(
+            page.get_by_role("img", name=re.compile("Memory: .* peaked at [1-9]"))
+        ).to_be_visible()
+
     dashboard.go(f"/tasks/{task}/shell")
     expect(page.locator(".xterm-rows")).to_contain_text("#")
     page.keyboard.type("echo is$((6*7)); exit 3\n")
