@@ -3,7 +3,7 @@ import Charts from "./Charts";
 
 export default function ChartsPage() {
   return (
-    <Page title="Charts" subtitle="Resource usage of services and nodes, per minute.">
+    <Page title="Charts" subtitle="Resource usage of services and nodes, for up to 60 days.">
       <Charts />
     </Page>
   );
