@@ -28,7 +28,8 @@ _SETTLED_SECONDS = 3
 
 async def gather_charts(backend: Backend, call: Call) -> Charts:
     view, count = backend.operations.memory, call.number("minutes", KEPT_MINUTES)
-    if not 1 <= count <= (most := KEPT_HOURS * MINUTES_PER_HOUR):
+    most = KEPT_HOURS * MINUTES_PER_HOUR
+    if not 1 <= count <= most:
         raise InvalidArgument(f"minutes: {count} is not between 1 and {most}", field="minutes")
     step, route = STEP_SECONDS, HOST_CHARTS
     if count > KEPT_MINUTES:
