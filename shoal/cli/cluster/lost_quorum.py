@@ -109,9 +109,11 @@ async def _recover(arguments: argparse.Namespace) -> int:
             if (await swarm_state(host.client)).has_quorum:
                 raise survivors.has_quorum_error(host.name)
         await _force(kept, hosts)
-        for line in survivors.next_steps(plan):
-            print(printable(line), flush=True)
-        await _bring_back(kept.client, plan)
+        try:
+            await _bring_back(kept.client, plan)
+        finally:  # also after Ctrl-C, because a repeated command would not say it
+            for line in survivors.next_steps(plan):
+                print(printable(line), flush=True)
         await advise_on_managers(kept.client)
     return 0
 

@@ -6,7 +6,7 @@ accepts no member while another is down. A repeated command continues from that 
 """
 
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from shlex import quote
 from typing import NamedTuple
@@ -24,7 +24,9 @@ from shoal.common.error_text import printable
 from shoal.model import plugins
 from shoal.model.api.shoal_routes import NODE_REMOVE
 from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.validate.spec_errors import out_of_sequence
 
+_OWN_LABELS = "io.shoal."
 REPLACES = "io.shoal.replaces"
 """A label of the new node until it has its role: `ROLE:ID` of the lost one."""
 
@@ -147,7 +149,7 @@ async def _copy_labels(
     if (lost := replacement.lost) is not None:
         progress.step(replacement.recruit.name, "Replacing", lost.name)
         mark = {REPLACES: f"{replacement.role}:{lost.id}"}
-        await set_labels(cluster, node, {**_inherited(lost), **node.spec.labels, **mark})
+        await _edit_labels(cluster, node.id, lambda own: {**_inherited(lost), **own, **mark})
 
 
 async def _remove_lost(
@@ -176,16 +178,32 @@ async def _take_role(
         progress.step(host, "Promoting", node.name)
         await change_role(cluster, node, "manager")
     update_cluster(cluster_id, remember)
-    current = await inspect_node(cluster, node.id)
-    labels = {key: value for key, value in current.spec.labels.items() if key != REPLACES}
-    await set_labels(cluster, current, labels)
+    await _edit_labels(cluster, node.id, lambda own: {k: own[k] for k in own if k != REPLACES})
     progress.done(host, "Replaced", f"{replacement.role} {node.name}")
 
 
+async def _edit_labels(
+    cluster: Client, node_id: str, edit: Callable[[Mapping[str, str]], Mapping[str, str]]
+) -> None:
+    """The leader may label a new node at the same time."""
+    for is_last in (False, False, True):
+        node = await inspect_node(cluster, node_id)
+        try:
+            await set_labels(cluster, node, edit(node.spec.labels))
+        except ClusterError as error:
+            if is_last or str(error) != str(out_of_sequence()):
+                raise
+        else:
+            return
+
+
 def _inherited(lost: Node) -> dict[str, str]:
-    """The plugins' label is accepted only on a manager that has those plugins."""
-    left_out = (REPLACES, plugins.LABEL)
-    return {key: value for key, value in lost.spec.labels.items() if key not in left_out}
+    """Leave out the labels that Shoal sets, and one that needs plugins on the node."""
+    return {
+        key: value
+        for key, value in lost.spec.labels.items()
+        if key != plugins.LABEL and not key.startswith(_OWN_LABELS)
+    }
 
 
 def describe_replacements(replacements: Iterable[Replacement]) -> Iterator[str]:

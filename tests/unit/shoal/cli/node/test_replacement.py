@@ -115,7 +115,7 @@ def test_repeated_command_continues_at_each_step() -> None:
 
 
 def test_report_names_the_labels_and_what_was_not_taken_over() -> None:
-    lost = node("1", "a", labels={"disk": "ssd", "shoal.plugins": "nfs"})
+    lost = node("1", "a", labels={"disk": "ssd", "shoal.plugins": "nfs", "io.shoal.own": "1"})
     said = "\n".join(describe_replacements(plan_replacements([host("b")], [lost], "a", "", "")))
     assert "b has replaced the lost node a as a worker, with the labels disk=ssd." in said
     assert "shoal node label MANAGER shoal.plugins=nfs" in said
