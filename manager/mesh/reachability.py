@@ -22,6 +22,7 @@ from manager.store.memory import Memory
 from manager.view import View, has_mesh
 from shoal.common.clock import monotonic
 from shoal.model.changes import Change, Create, Delete, Event, Group, Update
+from shoal.model.formats.addresses import family_of
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshPeer
 from shoal.model.objects import Service, Task
@@ -36,6 +37,11 @@ from shoal.model.public_addresses import (
 _TIMEOUT = aiohttp.ClientTimeout(total=3)
 _UNROUTED_DOMAIN = "shoal-probe.invalid"
 _FIRST_RETRY_SECONDS, _RETRY_SECONDS, _RECHECK_SECONDS = 1.0, 60.0, 600.0
+_SOON_SECONDS = 10.0
+_KEEP_SECONDS = 120.0
+"""An address that has responded stays public while it fails this long, as under overload."""
+_LOST_SECONDS = 900.0
+"""Until an address has failed for this long, it is checked every `_SOON_SECONDS`."""
 _QUICK_RETRIES = 3
 """For a node that does not respond inside the mesh: its port may be about to open."""
 _NODES_AT_ONCE = 20
@@ -81,6 +87,7 @@ class _Schedule(Struct, frozen=True):
     known: frozenset[str]
     due: float
     silent_checks: int = 0
+    failing_since: Mapping[str, float] = {}
 
 
 class Reachability:
@@ -136,8 +143,10 @@ class Reachability:
         expected = await self._ask(peer.address) if addresses else ""
         if addresses and not expected:
             is_early = last.silent_checks < _QUICK_RETRIES
-            due = monotonic() + (_FIRST_RETRY_SECONDS if is_early else _RETRY_SECONDS)
-            self._schedules[peer.node_id] = _Schedule(last.known, due, last.silent_checks + 1)
+            due = monotonic() + (_FIRST_RETRY_SECONDS if is_early else _SOON_SECONDS)
+            self._schedules[peer.node_id] = replace(
+                last, due=due, silent_checks=last.silent_checks + 1
+            )
             return None if is_early else {}
         record = self._memory.keyed(NodeAddresses, peer.node_id)
         public = record.public if record else ()
@@ -154,9 +163,28 @@ class Reachability:
             for address, response in zip(addresses, responses, strict=True)
             if response == expected or (response is not None and address not in own_router)
         }
+        return self._judge(peer, verdicts, record)
+
+    def _judge(
+        self, peer: MeshPeer, verdicts: Mapping[str, bool], record: NodeAddresses | None
+    ) -> dict[str, bool]:
+        """Schedule the next check, and leave out failures that are too recent to count."""
+        last, now = self._schedules[peer.node_id], monotonic()
+        public, earlier = (record.public, record.checks) if record else ((), {})
+        since = {
+            address: last.failing_since.get(address, now)
+            for address, responds in verdicts.items()
+            if not responds and (address in public or address in last.failing_since)
+        }
         pause = _RECHECK_SECONDS if all(verdicts.values()) else _RETRY_SECONDS
-        self._schedules[peer.node_id] = _Schedule(last.known, monotonic() + pause)
-        return verdicts
+        if any(now - at < _LOST_SECONDS for at in since.values()):
+            pause = _SOON_SECONDS
+        self._schedules[peer.node_id] = _Schedule(last.known, now + pause, 0, since)
+        kept = {ip for ip, at in since.items() if earlier.get(ip) and now - at < _KEEP_SECONDS}
+        moved = {family_of(address) for address, responds in verdicts.items() if responds}
+        return {
+            ip: ok for ip, ok in verdicts.items() if ip not in kept or family_of(ip) in moved
+        }
 
     async def _ask_outside(self, address: str, *, is_public: bool) -> str | None:
         """One lost request does not take an address out of the DNS advice."""

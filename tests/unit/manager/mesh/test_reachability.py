@@ -159,6 +159,23 @@ async def test_one_lost_request_keeps_the_address(leader: Leader) -> None:
     assert leader.advice()[0] == A_RECORDS.format(f"{SERVER}, {CLOUD}")
 
 
+async def test_overload_keeps_the_address_for_minutes_and_its_end_is_seen_soon(
+    leader: Leader,
+) -> None:
+    both = A_RECORDS.format(f"{SERVER}, {CLOUD}")
+    await leader.turn_ingress_on()
+    await leader.run()
+    del leader.responses[CLOUD]
+    for after in (600, *[10] * 11):
+        await leader.run(after)
+        assert leader.advice()[0] == both
+    await leader.run(after=10)
+    assert leader.advice()[0] == A_RECORDS.format(SERVER)
+    leader.responses[CLOUD] = TRAEFIK
+    await leader.run(after=10)
+    assert leader.advice()[0] == both
+
+
 async def test_changed_address_is_checked_at_once(leader: Leader) -> None:
     await leader.turn_ingress_on()
     await leader.run()
