@@ -1,14 +1,19 @@
 """Finds the zone of a name, and says whether Shoal may write to it. Pure."""
 
 from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import replace
 
 from manager.view import View, awaits_take_over
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.ingress.dns_records import (
     ADDRESSES,
     DnsAddresses,
     DnsName,
     DnsZone,
     DnsZoneState,
+    answering_name,
 )
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
@@ -32,7 +37,41 @@ def why_paused(view: View, zone: DnsZone) -> str:
     return f"paused until `{RESUME_COMMAND}`" if zone.is_paused else ""
 
 
+def pause_after_restore(view: View, now: datetime) -> Iterator[Change]:
+    """A restore may be a drill, which must not take the visitors of the running cluster."""
+    yield from map(Delete, view.all_keyed(DnsAddresses))
+    for zone in view.all_keyed(DnsZone):
+        if not zone.is_paused:
+            yield Update(replace(zone, is_paused=True, is_restored=True, updated_at=now))
+
+
 def managed_names(view: View) -> Iterator[tuple[DnsZone, DnsName]]:
     """Yield the names that admins have added and not removed."""
     for zone in view.all_keyed(DnsZone):
         yield from ((zone, name) for name in zone.names if not name.is_removed)
+
+
+def name_answering(view: View, domain: str) -> tuple[DnsZone, DnsName] | None:
+    """Return the managed name that is the domain, or else the nearest wildcard above it."""
+    names = {name.name: (zone, name) for zone, name in managed_names(view)}
+    return names.get(answering_name(domain, names) or "")
+
+
+def why_no_challenges(view: View, domain: str) -> str | None:
+    """Return "" if Shoal can publish a challenge for the domain, and None if it has no zone."""
+    if (found := name_answering(view, domain)) is None:
+        return None
+    zone, name = found
+    if paused := why_paused(view, zone):
+        return f"changes of {zone.name} are {paused}"
+    is_published = name.name in state_of(view, zone).published
+    return "" if is_published else f"{name.name} is not published: see `shoal dns ls`"
+
+
+def zone_answering(view: View, domain: str) -> DnsZone | None:
+    """Return the zone in which Shoal may publish a DNS-01 challenge for the domain.
+
+    Deployers choose domains, so a connected zone is not enough: the name must be an admin's.
+    """
+    found = name_answering(view, domain)
+    return found[0] if found is not None else None

@@ -1,6 +1,6 @@
 """The stored records of `shoal dns`. Names are in lower-case ASCII, without the last dot."""
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from datetime import datetime
 
 from msgspec import Struct
@@ -10,6 +10,17 @@ from shoal.model.objects import EPOCH, KeyedObject
 
 ADDRESSES = "ingress"
 TTL_SECONDS = 60
+
+
+def answering_name(domain: str, names: Container[str]) -> str | None:
+    """Return the domain if it is among the names, or else the nearest wildcard above it.
+
+    >>> answering_name("a.b.example.com", ["example.com", "*.example.com"])
+    '*.example.com'
+    """
+    parents = domain.removeprefix("*.").split(".")
+    wildcards = (".".join(["*", *parents[index:]]) for index in range(1, len(parents)))
+    return next((name for name in (domain, *wildcards) if name in names), None)
 
 
 class DnsName(Struct, frozen=True, kw_only=True):
@@ -22,7 +33,6 @@ class DnsName(Struct, frozen=True, kw_only=True):
     """
 
     name: str
-    added_at: datetime = EPOCH
     address_from: str = ""
     takes_over: bool = False
     is_removed: bool = False

@@ -1,0 +1,268 @@
+"""The leader's controller for DNS records: chooses addresses, and keeps each zone in step."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from datetime import datetime, timedelta
+from functools import partial
+
+import structlog
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.controller_runner import Context
+from manager.ingress.dns import addresses
+from manager.ingress.dns.outside import DnsOutside, access_of
+from manager.ingress.dns.status import wish_for
+from manager.ingress.dns.zone_edits import Wish
+from manager.ingress.dns.zone_jobs import Outcome, Sync
+from manager.ingress.dns.zones import managed_names, state_of, stored_addresses, why_paused
+from manager.ingress.traefik_service import ingress_nodes
+from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
+from manager.store.memory import Memory
+from manager.view import View, has_mesh, public_addresses_of
+from shoal.common.clock import Clock, monotonic
+from shoal.common.error_text import printable
+from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.errors import Unavailable
+from shoal.model.ingress.dns_records import (
+    DnsAddresses,
+    DnsZone,
+    DnsZoneState,
+    Lookup,
+    NodeAddress,
+)
+from shoal.model.objects import KeyedObject
+
+_log = structlog.get_logger(__name__)
+
+SYNC_SECONDS = 600.0
+LOOKUP_SECONDS = 60.0
+_RETRY_SECONDS = (2.0, 5.0, 15.0, 30.0, 60.0)
+_FIRST_LOOKUP_SECONDS = 2.0
+_TICK_SECONDS = 5.0
+_CHECK_SECONDS, _RECHECK_SECONDS = 20.0, 5.0
+_CHECKS_AT_ONCE = 50
+_TRIES = 5
+
+
+class _Attempt(Struct, frozen=True):
+    """The last call for a zone, and when the next one is due if nothing changes."""
+
+    wish: Wish
+    settings_at: datetime
+    due: float
+    failures: int
+
+
+class DnsRecords:
+    """Maintains `DnsAddresses`, the zones' records, and `DnsZoneState`."""
+
+    def __init__(
+        self,
+        memory: Memory,
+        context: Context,
+        outside: DnsOutside,
+        ask_ingress: Callable[[str], Awaitable[str | None]],
+        sealer: Sealer,
+        clock: Clock,
+    ) -> None:
+        self._memory, self._commit, self._jobs = memory, context.commit, context.jobs
+        self._outside, self._ask_ingress = outside, ask_ingress
+        self._sealer, self._clock = sealer, clock
+        self._standings: addresses.Standings = {}
+        self._checks: dict[NodeAddress, bool] = {}
+        self._checks_due: dict[NodeAddress, float] = {}
+        self._lookups = dict(stored_addresses(memory).lookups)
+        self._last_answers: dict[str, str] = {}
+        self._lookups_due: dict[str, float] = {}
+        self._attempts: dict[str, _Attempt] = {}
+        self._settings: list[datetime] = []
+
+    async def reconcile(self) -> float | None:
+        self._retry_lookups_after_a_command()
+        await self._write(self._decide)
+        zones = self._memory.all_keyed(DnsZone)
+        active = {zone.name: zone for zone in zones if not why_paused(self._memory, zone)}
+        for name in [*self._attempts]:
+            if name not in active:
+                del self._attempts[name]
+                if name in self._jobs.running:
+                    self._jobs.cancel(name)
+        for zone in active.values():
+            if zone.name not in self._jobs.running and self._is_due(zone):
+                self._start_sync(zone)
+        self._start_checks()
+        self._start_lookups()
+        times = [attempt.due for attempt in self._attempts.values()]
+        times += [*self._lookups_due.values(), *self._checks_due.values()]
+        waits = (wait for due in times if (wait := due - monotonic()) > 0)
+        return min([_TICK_SECONDS, *waits]) if zones else None
+
+    def _decide(self) -> Iterable[Change]:
+        view, now = self._memory, self._clock.now()
+        zones = {DnsZoneState.id_for(zone.name) for zone in view.all_keyed(DnsZone)}
+        yield from (Delete(s) for s in view.all_keyed(DnsZoneState) if s.id not in zones)
+        if not zones:
+            self._standings = {}
+            yield from map(Delete, view.all_keyed(DnsAddresses))
+            return
+        stored = stored_addresses(view)
+        self._standings = addresses.observe(view, stored, self._checks, self._standings, now)
+        new = addresses.choose(view, stored, self._standings, now)
+        self._lookups = {url: got for url, got in self._lookups.items() if url in self._urls()}
+        yield from _changed(view, stored, replace(new, lookups=dict(self._lookups)))
+
+    async def _write(self, decide: Callable[[], Iterable[Change]]) -> None:
+        for _ in range(_TRIES):
+            if not (changes := tuple(decide())):
+                return
+            outcome = await self._commit.commit([Group(changes, "DNS records")])
+            await self._memory.wait_for(outcome.revision)
+            if not outcome.conflicts:
+                return
+        raise Unavailable(
+            "this manager is no longer the leader, or the writes keep conflicting"
+        )
+
+    def _start_checks(self) -> None:
+        """Request port 80 of the ingress nodes. On a mesh, `manager.mesh.reachability` does."""
+        view = self._memory
+        is_needed = bool(view.all_keyed(DnsZone)) and not has_mesh(view)
+        entries = [
+            NodeAddress(node.id, address)
+            for node in (ingress_nodes(view) if is_needed else ())
+            for address in public_addresses_of(view, node)
+        ]
+        self._checks = {
+            entry: self._checks[entry] for entry in entries if entry in self._checks
+        }
+        self._checks_due = {entry: self._checks_due.get(entry, 0.0) for entry in entries}
+        due = sorted((at, entry) for entry, at in self._checks_due.items() if at <= monotonic())
+        if due:
+            batch = [entry for _, entry in due[:_CHECKS_AT_ONCE]]
+            self._jobs.start(("checks",), partial(self._check, batch))
+
+    async def _check(self, entries: Iterable[NodeAddress]) -> None:
+        async with asyncio.TaskGroup() as group:
+            asked = {e: group.create_task(self._ask_ingress(e.address)) for e in entries}
+        for entry, task in asked.items():
+            self._checks[entry] = responds = bool(task.result())
+            pause = _CHECK_SECONDS if responds else _RECHECK_SECONDS
+            self._checks_due[entry] = monotonic() + pause
+
+    def _urls(self) -> set[str]:
+        return {name.address_from for _, name in managed_names(self._memory)} - {""}
+
+    def _retry_lookups_after_a_command(self) -> None:
+        """An admin who repeats `shoal dns add` must not get the error of the last time."""
+        settings = [zone.updated_at for zone in self._memory.all_keyed(DnsZone)]
+        if settings != self._settings:
+            self._settings = settings
+            for url in [url for url, got in self._lookups.items() if not got.address]:
+                del self._lookups[url]
+                self._lookups_due.pop(url, None)
+
+    def _start_lookups(self) -> None:
+        self._lookups_due = {url: self._lookups_due.get(url, 0.0) for url in self._urls()}
+        self._last_answers = {u: a for u, a in self._last_answers.items() if u in self._urls()}
+        for number, (url, due) in enumerate(sorted(self._lookups_due.items())):
+            if due <= monotonic():  # a job's key is logged, and a URL may have a token
+                self._jobs.start(("lookup", number), partial(self._look_up, url))
+
+    async def _look_up(self, url: str) -> None:
+        """Accept an address that the URL has returned twice in a row."""
+        self._lookups_due[url] = monotonic() + LOOKUP_SECONDS
+        answer = await self._outside.look_up(url)
+        before, last = self._lookups.get(url, Lookup()), self._last_answers.get(url)
+        self._last_answers[url] = answer.address
+        if answer.address and answer.address == last:
+            self._lookups[url] = answer
+        elif answer.address and last and not before.address:
+            self._lookups[url] = Lookup(error="its URL returns another IP address each time")
+        else:
+            self._lookups[url] = replace(before, error=answer.error)
+        if answer.address and not last and not before.address:
+            self._lookups_due[url] = monotonic() + _FIRST_LOOKUP_SECONDS
+
+    def _is_due(self, zone: DnsZone) -> bool:
+        last = self._attempts.get(zone.name)
+        if last is None or last.settings_at != zone.updated_at or last.due <= monotonic():
+            return True
+        return _intent(last.wish) != _intent(wish_for(self._memory, zone))
+
+    def _start_sync(self, zone: DnsZone) -> None:
+        wish, last = wish_for(self._memory, zone), self._attempts.get(zone.name)
+        failures = last.failures if last and last.settings_at == zone.updated_at else 0
+        self._attempts[zone.name] = attempt = _Attempt(wish, zone.updated_at, 0.0, failures)
+        self._jobs.start(zone.name, partial(self._sync, zone, attempt))
+
+    async def _sync(self, zone: DnsZone, attempt: _Attempt) -> None:
+        outcome = await self._outside.call(access_of(zone, self._sealer), Sync(attempt.wish))
+        await self._write(partial(_after_sync, self._memory, zone, outcome, self._clock.now()))
+        pause, failures = SYNC_SECONDS, 0
+        if reason := outcome.error or next(iter(outcome.errors.values()), ""):
+            failures = attempt.failures + 1
+            pause = _RETRY_SECONDS[min(failures, len(_RETRY_SECONDS)) - 1]
+            if failures == 1:
+                _log.warning("DNS records not written", zone=zone.name, reason=reason)
+        self._attempts[zone.name] = replace(attempt, due=monotonic() + pause, failures=failures)
+
+
+def _intent(wish: Wish) -> object:
+    """Return the part of a wish that a call does not change."""
+    names = [(name.name, name.addresses) for name in wish.names if not name.is_removed]
+    return names, wish.challenges, wish.incarnation
+
+
+def _changed(view: View, before: KeyedObject, after: KeyedObject) -> list[Change]:
+    return [put(view, after)] if after != before else []
+
+
+def _after_sync(view: View, called: DnsZone, outcome: Outcome, now: datetime) -> list[Change]:
+    """Store the outcome, and end the take-overs and removals that it has completed."""
+    zone = view.keyed(DnsZone, called.name)
+    if zone is None:
+        return []
+    before = state_of(view, zone)
+    has_failed = bool(outcome.error or outcome.errors)
+    state = replace(
+        before,
+        settings_at=called.updated_at,
+        error=printable(outcome.error),
+        errors={key: printable(error) for key, error in outcome.errors.items()},
+        failing_since=(before.failing_since or now) if has_failed else None,
+    )
+    if outcome.error:
+        return _changed(view, before, state)
+    state = replace(
+        state,
+        published=outcome.published,
+        ttl=outcome.ttl,
+        cached_until=_cached_until(before, outcome.published, now),
+        challenges=outcome.challenges,
+        name_servers=outcome.name_servers,
+    )
+    done = {name for name in called.names if name.name not in outcome.errors}
+    names = tuple(
+        replace(name, takes_over=False)
+        if name in done and name.name in state.published
+        else name
+        for name in zone.names
+        if not (name in done and name.is_removed)
+    )
+    changes = _changed(view, before, state)
+    return [*changes, Update(replace(zone, names=names))] if names != zone.names else changes
+
+
+def _cached_until(
+    before: DnsZoneState, published: Mapping[str, tuple[str, ...]], now: datetime
+) -> dict[str, datetime]:
+    withdrawn = (
+        address
+        for name, old in before.published.items()
+        for address in old
+        if address not in published.get(name, ())
+    )
+    cached = {address: until for address, until in before.cached_until.items() if until > now}
+    return cached | dict.fromkeys(withdrawn, now + timedelta(seconds=before.ttl))

@@ -1,0 +1,42 @@
+"""Nobody is told to create a record that Shoal manages."""
+
+import pytest
+
+from manager.apps.status.domains import checked
+from manager.ingress.status import ingress_status
+from shoal.common.deploy_checks.dns_advice import advice_for_domains
+from shoal.model.api.domains import DnsCheck, DnsState, DomainSource, DomainStatus
+from tests.unit.manager.ingress.dns.dns_cluster import ZONE, dns_cluster, ip
+
+pytestmark = pytest.mark.looptime
+
+
+async def test_deploy_advises_records_only_for_other_domains() -> None:
+    async with dns_cluster() as cluster:
+        status = ingress_status(cluster.memory)
+    managed = f"Shoal manages the DNS records of {ZONE}, shop.{ZONE}: see `shoal dns ls`."
+    assert list(advice_for_domains(status, {ZONE, f"shop.{ZONE}"})) == [managed]
+    both = list(advice_for_domains(status, {ZONE, f"shop.{ZONE}", "example.org"}))
+    assert both[0] == f"{managed} For example.org:"
+    assert both[1].startswith("Create DNS A records")
+    assert list(advice_for_domains(status, {"example.org"})) == both[1:]
+
+
+async def test_domain_list_explains_a_managed_name_that_resolves_otherwise() -> None:
+    resolved = {ZONE: {ip(1)}, f"new.{ZONE}": set(), f"mail.{ZONE}": {ip(25)}, "a.org": set()}
+    unchecked = DnsCheck(state=DnsState.MISSING)
+    rows = [
+        DomainStatus(name=n, url="", source=DomainSource.FILE, dns=unchecked) for n in resolved
+    ]
+
+    async def resolve(name: str) -> set[str]:
+        return resolved[name]
+
+    async with dns_cluster() as cluster:
+        found = await checked(cluster.memory, rows, resolve, cluster.manager.clock.now())
+    apex, new, mail, other = (row.dns for row in found.domains)
+    assert [apex.state, new.state, mail.state] == ["ok", "missing", "elsewhere"]
+    assert f"Shoal has published *.{ZONE} with {ip(1)}" in new.message
+    assert f"shoal dns add mail.{ZONE} --take-over" in mail.message
+    assert "DNS A records" not in new.message + mail.message
+    assert "Create DNS A records" in other.message
