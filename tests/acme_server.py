@@ -49,15 +49,20 @@ class Pebble:
         }
         (place / "pebble.json").write_text(json.dumps({"pebble": settings}))
 
-    def start(self) -> None:
-        """Start without any accounts or orders, and with a new root."""
+    def start(self, name_server: str = "") -> None:
+        """Start without any accounts or orders, and with a new root.
+
+        `name_server` replaces Pebble's own DNS server.
+        """
         dns = f"{self._address}:{_DNS}"
         self._run(
             "pebble-challtestsrv",
             *("-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=", f"-dns01={dns}"),
             *(f"-defaultIPv4={self._target}", f"-management={self._address}:{_DNS_MANAGEMENT}"),
         )
-        self._run("pebble", "-config=pebble.json", f"-dnsserver={dns}", "-strict")
+        self._run(
+            "pebble", "-config=pebble.json", f"-dnsserver={name_server or dns}", "-strict"
+        )
         ports = (_ACME, _MANAGEMENT, _DNS, _DNS_MANAGEMENT)
         eventually(lambda: list(map(self._listens, ports)), all)
 

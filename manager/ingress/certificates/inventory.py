@@ -9,7 +9,8 @@ from collections import defaultdict
 from collections.abc import Iterable
 from datetime import UTC, datetime
 
-from manager.ingress.certificates.names import why_not_acme
+from manager.ingress.certificates.names import is_wildcard, why_not_acme
+from manager.ingress.dns.zones import managed_names, why_no_challenges
 from manager.ingress.domain_ownership import names_for_certificates
 from manager.ingress.traefik_service import active_settings
 from manager.view import View
@@ -45,7 +46,16 @@ class Inventory:
     def __init__(self, view: View) -> None:
         settings = active_settings(view)
         self.spec = settings.spec if settings is not None else IngressSpec()
-        self.names = frozenset(names_for_certificates(view))
+        self._routed = frozenset(names_for_certificates(view))
+        # A wildcard of `shoal dns add` gets its certificate before the first app needs it.
+        self.names = self._routed.union(
+            name.name
+            for _, name in managed_names(view)
+            if is_wildcard(name.name) and not why_not_acme(name.name, self.spec, "")
+        )
+        self._why_no_zone = {
+            name: why_no_challenges(view, name) for name in self.names if is_wildcard(name)
+        }
         self.certificates = view.all_keyed(Certificate)
         self.orders = {order.name: order for order in view.all_keyed(CertificateOrder)}
         self.renewals = {renewal.id: renewal for renewal in view.all_keyed(CertificateRenewal)}
@@ -85,8 +95,16 @@ class Inventory:
         )
 
     def ordered_as(self, name: str) -> str | None:
-        """Return the name to order for a domain: its wildcard if routed, else itself."""
-        for candidate in (wildcard_of(name), name):
-            if candidate in self.names and not why_not_acme(candidate, self.spec):
+        """Return the name to order for a domain: its wildcard if that is needed, else itself.
+
+        A domain does not wait for a wildcard that has no route and whose order fails.
+        """
+        wildcard = wildcard_of(name)
+        order = self.orders.get(wildcard) if wildcard not in self._routed else None
+        for candidate in (name,) if order is not None and order.error else (wildcard, name):
+            if candidate in self.names and not self.why_not_ordered(candidate):
                 return candidate
         return None
+
+    def why_not_ordered(self, name: str) -> str:
+        return why_not_acme(name, self.spec, self._why_no_zone.get(name))

@@ -5,10 +5,9 @@ from collections.abc import Sequence
 from manager.controller_runner import Jobs
 from manager.ingress.certificates import cluster_ca, schedule
 from manager.ingress.certificates.accounts import Accounts
-from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.certificates.dns_hook import record_name
 from manager.ingress.certificates.inventory import CA_NAME, Inventory
-from manager.ingress.certificates.ordering import OrderAttempt
+from manager.ingress.certificates.ordering import Checks, OrderAttempt
 from manager.ingress.certificates.records import Records
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
@@ -32,12 +31,12 @@ class Issuer:
         memory: Memory,
         commit: Commit,
         jobs: Jobs,
-        check: ChallengeCheck,
+        checks: Checks,
         sealer: Sealer,
         clock: Clock,
     ) -> None:
         self._memory = memory
-        self._check = check
+        self._checks = checks
         self._sealer = sealer
         self._clock = clock
         self._records = Records(memory, commit)
@@ -71,5 +70,5 @@ class Issuer:
 
     def _attempt(self, name: str, spec: IngressSpec) -> OrderAttempt:
         return OrderAttempt(
-            name, spec, self._records, self._accounts, self._check, self._sealer, self._clock
+            name, spec, self._records, self._accounts, self._checks, self._sealer, self._clock
         )

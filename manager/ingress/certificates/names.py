@@ -22,8 +22,11 @@ def directory_of(spec: IngressSpec) -> str:
     return spec.acme_directory or (LETS_ENCRYPT if spec.email else "")
 
 
-def why_not_acme(name: str, spec: IngressSpec) -> str:
-    """Return why no certificate is ordered for a name, or "" if one is."""
+def why_not_acme(name: str, spec: IngressSpec, why_no_zone: str | None = None) -> str:
+    """Return why no certificate is ordered for a name, or "" if one is.
+
+    `why_no_zone` is "" if Shoal can write the name's challenge, and None if it has no zone.
+    """
     if is_ip_address(name):
         return "no certificates are ordered for IP addresses"
     directory = directory_of(spec)
@@ -33,8 +36,11 @@ def why_not_acme(name: str, spec: IngressSpec) -> str:
         return "no public authority signs this name"
     if not directory:
         return "for a public certificate, run `shoal ingress on --email ADDRESS`"
-    if is_wildcard(name) and not spec.dns_hook:
-        return "a wildcard needs DNS-01: run `shoal ingress on --dns-hook PROGRAM`"
+    if is_wildcard(name) and not spec.dns_hook and why_no_zone != "":
+        return "a wildcard needs DNS-01: " + (
+            why_no_zone
+            or f"run `shoal dns add '{name}'`, or `shoal ingress on --dns-hook PROGRAM`"
+        )
     return ""
 
 

@@ -11,6 +11,7 @@ from datetime import timedelta
 from typing import Any, TypeVar
 
 import structlog
+from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.ingress.certificates import schedule
@@ -30,6 +31,8 @@ from manager.ingress.certificates.inventory import certificate_id
 from manager.ingress.certificates.names import directory_of, is_wildcard
 from manager.ingress.certificates.pem_bundle import read_bundle
 from manager.ingress.certificates.records import NotStored, Records
+from manager.ingress.dns.challenges import ZoneCheck
+from manager.ingress.dns.zones import why_no_challenges
 from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
 from shoal.common.aio.backoff import Backoff
@@ -52,8 +55,22 @@ _ORDER_LIFETIME = timedelta(days=1)  # an order may stay stuck at the authority 
 _TOKEN = re.compile(r"[A-Za-z0-9_-]{1,256}")
 
 
+class Checks(Struct, frozen=True):
+    """Wait until an authority would find the response to a challenge."""
+
+    http: ChallengeCheck
+    zone: ZoneCheck
+
+
+class _NotValidated(Refused):
+    """The authority has not found the response to a challenge."""
+
+
 class OrderAttempt:
-    """One attempt at an ACME order. Stores the certificate, or the error and retry time."""
+    """One attempt at an ACME order. Stores the certificate, or the error and retry time.
+
+    A plain name tries HTTP-01 first: its DNS-01 record can hide a wildcard address record.
+    """
 
     def __init__(
         self,
@@ -61,7 +78,7 @@ class OrderAttempt:
         spec: IngressSpec,
         records: Records,
         accounts: Accounts,
-        check: ChallengeCheck,
+        checks: Checks,
         sealer: Sealer,
         clock: Clock,
     ) -> None:
@@ -69,11 +86,14 @@ class OrderAttempt:
         self._spec = spec
         self._records = records
         self._accounts = accounts
-        self._check = check
+        self._checks = checks
         self._sealer = sealer
         self._clock = clock
         self._id = CertificateOrder.id_for(name)
-        self._hook_error = ""
+        self._has_zone = why_no_challenges(records.memory, name) == ""
+        self._may_use_dns = self._has_zone or bool(spec.dns_hook)
+        self._uses_dns = False
+        self._http_error = ""
 
     async def run(self) -> None:
         """Run the attempt; raises only `NotStored`."""
@@ -117,24 +137,50 @@ class OrderAttempt:
         return [put(memory, replace(order, updated_at=now, retry_at=now))]
 
     async def _obtain(self) -> Certificate:
-        if not self._order.url and not self._spec.dns_hook:
-            await self._publish(secrets.token_urlsafe(), secrets.token_urlsafe())
+        is_begun = bool(self._order.dns_value)
+        self._uses_dns = self._may_use_dns and (is_wildcard(self._name) or is_begun)
+        if not self._order.url:
+            await self._try_http(secrets.token_urlsafe(), secrets.token_urlsafe())
         async with self._accounts.client(self._spec) as client:
-            if not self._order.url:
-                await self._place(client)
-            url = self._order.url
-            key_pem = self._sealer.open(self._order.sealed_key, self._id)
-            order = await client.read(url, Order)
-            if order.status in ("pending", "invalid"):  # the reason is in an authorization
-                for authorization in order.authorizations:
-                    await self._authorize(client, authorization)
-                order = await self._poll(client, url, Order, "pending")
-            if order.status == "ready":
-                await client.finalize(order, self._name, key_pem)
-            order = await self._poll(client, url, Order, "ready", "processing")
-            if order.status != "valid":
-                raise Refused(order.error or Problem(detail=f"the order is {order.status}"))
-            return self._certificate(await client.download(order), key_pem)
+            try:
+                return await self._complete(client)
+            except _NotValidated as error:
+                is_limited = schedule.next_placement(self._order) > self._clock.now()
+                if self._uses_dns or not self._may_use_dns or is_limited:
+                    raise
+                self._change_to_dns(error)
+            await self._save(url="", challenges={})
+            return await self._complete(client)
+
+    async def _try_http(self, token: str, response: str) -> None:
+        """Serve a response over HTTP, unless DNS-01 is used or must be used now."""
+        try:
+            if not self._uses_dns:
+                await self._publish(token, response)
+        except NotAnswered as error:
+            if not self._may_use_dns:
+                raise
+            self._change_to_dns(error)
+
+    def _change_to_dns(self, error: Exception) -> None:
+        self._uses_dns, self._http_error = True, f"{error}; then over DNS: "
+
+    async def _complete(self, client: AcmeClient) -> Certificate:
+        if not self._order.url:
+            await self._place(client)
+        url = self._order.url
+        key_pem = self._sealer.open(self._order.sealed_key, self._id)
+        order = await client.read(url, Order)
+        if order.status in ("pending", "invalid"):  # the reason is in an authorization
+            for authorization in order.authorizations:
+                await self._authorize(client, authorization)
+            order = await self._poll(client, url, Order, "pending")
+        if order.status == "ready":
+            await client.finalize(order, self._name, key_pem)
+        order = await self._poll(client, url, Order, "ready", "processing")
+        if order.status != "valid":
+            raise Refused(order.error or Problem(detail=f"the order is {order.status}"))
+        return self._certificate(await client.download(order), key_pem)
 
     async def _place(self, client: AcmeClient) -> None:
         placed = (*self._order.placed, self._clock.now())[-schedule.ORDERS_PER_HOUR :]
@@ -156,32 +202,29 @@ class OrderAttempt:
                 await client.accept(challenge)
             found = await self._poll(client, url, Authorization, "pending")
         if found.status != "valid":
-            raise Refused(found.error or Problem(detail=f"the authorization is {found.status}"))
+            problem = Problem(detail=f"the authorization is {found.status}")
+            raise _NotValidated(found.error or problem)
 
     async def _prepare(self, client: AcmeClient, authorization: Authorization) -> Challenge:
         """Publish a challenge response over DNS or HTTP, and return the challenge."""
-        if self._spec.dns_hook:
-            challenge = _offered(authorization, "dns-01")
-            # left by a lost leader; providers refuse duplicates
-            await self._remove_dns_record()
-            value = client.dns_response(challenge)
-            await self._save(dns_value=value)
-            try:
-                await run_dns_hook(self._spec.dns_hook, "present", self._name, value)
-            except FailedPrecondition as error:
-                if is_wildcard(self._name):
-                    raise
-                # the hook may not manage this zone
-                self._hook_error = f"{error}; then over HTTP: "
-            else:
+        if not self._uses_dns:
+            challenge = _offered(authorization, "http-01")
+            await self._try_http(challenge.token, client.http_response(challenge))
+            if not self._uses_dns:
                 return challenge
-        challenge = _offered(authorization, "http-01")
-        await self._publish(challenge.token, client.http_response(challenge))
+        challenge = _offered(authorization, "dns-01")
+        await self._remove_dns_record()  # left by a lost leader; providers refuse duplicates
+        value = client.dns_response(challenge)
+        await self._save(dns_value=value)
+        if self._has_zone:  # the controller of DNS records publishes and removes it
+            await self._checks.zone.wait_until_published(self._name, value)
+        else:
+            await run_dns_hook(self._spec.dns_hook, "present", self._name, value)
         return challenge
 
     async def _publish(self, token: str, response: str) -> None:
         await self._save(challenges={token: response})
-        await self._check.wait_until_answered(
+        await self._checks.http.wait_until_answered(
             self._name, token, response, is_retry=self._order.failed_checks > 0
         )
 
@@ -192,7 +235,7 @@ class OrderAttempt:
         delays, waited = _POLLING.without_jitter(), 0.0
         while (found := await client.read(url, model)).status in waiting:
             if found.error is not None:  # step-ca leaves a failed challenge pending
-                raise Refused(found.error)
+                raise _NotValidated(found.error)
             delay = max(next(delays), (client.retry_after - self._clock.now()).total_seconds())
             waited += delay
             if waited > _POLL_SECONDS:
@@ -214,7 +257,7 @@ class OrderAttempt:
 
     async def _remove_dns_record(self) -> None:
         value = self._order.dns_value
-        if value and self._spec.dns_hook:
+        if value and self._spec.dns_hook and not self._has_zone:
             try:
                 await run_dns_hook(self._spec.dns_hook, "cleanup", self._name, value)
             except FailedPrecondition as error:
@@ -222,7 +265,7 @@ class OrderAttempt:
 
     async def _fail(self, error: Exception) -> None:
         order, fields = self._order, dict[str, object]()
-        reason = printable(f"{self._hook_error}{error}")
+        reason = printable(f"{self._http_error}{error}")
         if isinstance(error, NotAnswered):
             delay = schedule.delay_after(order.failed_checks, schedule.CHECK_DELAYS)
             fields.update(failed_checks=order.failed_checks + 1)

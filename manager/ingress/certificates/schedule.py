@@ -90,9 +90,15 @@ def next_try(order: CertificateOrder | None, spec: IngressSpec) -> datetime:
     times = [order.retry_after]
     if order.settings == settings_digest(spec):
         times.append(order.retry_at)
-    if not order.url and len(order.placed) >= ORDERS_PER_HOUR:
-        times.append(order.placed[-ORDERS_PER_HOUR] + _LIMIT_WINDOW)
+    if not order.url:
+        times.append(next_placement(order))
     return max(times)
+
+
+def next_placement(order: CertificateOrder) -> datetime:
+    """Return when the limit per hour allows a new order for the name."""
+    is_limited = len(order.placed) >= ORDERS_PER_HOUR
+    return order.placed[-ORDERS_PER_HOUR] + _LIMIT_WINDOW if is_limited else EPOCH
 
 
 def delay_after(earlier_failures: int, delays: tuple[int, ...]) -> timedelta:

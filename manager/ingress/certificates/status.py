@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.ingress.certificates.inventory import Inventory
-from manager.ingress.certificates.names import why_not_acme
 from manager.ingress.certificates.schedule import next_try, renewal_time
 from shoal.model.ingress.certificates import (
     Certificate,
@@ -47,7 +46,7 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
     ordered = inventory.ordered_as(name)
     if ordered is None and served.source is not Source.OWN:
         prefix = "" if is_stand_in else "not renewed: "
-        row = replace(row, message=prefix + why_not_acme(name, inventory.spec))
+        row = replace(row, message=prefix + inventory.why_not_ordered(name))
     elif ordered is not None and renewal_time(inventory, ordered, now) <= now:
         order = inventory.orders.get(ordered)
         if order is not None and order.error:

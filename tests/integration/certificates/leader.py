@@ -14,8 +14,12 @@ from manager.ingress.certificates.challenge_check import ChallengeCheck, Resolve
 from manager.ingress.certificates.delivery import certificate_delivery
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.issuer import Issuer
+from manager.ingress.certificates.ordering import Checks
 from manager.ingress.certificates.renewal_info import RenewalInfoPoller
 from manager.ingress.certificates.status import status_of
+from manager.ingress.dns.challenges import ZoneCheck
+from manager.ingress.dns.controller import DnsRecords
+from manager.ingress.dns.outside import DnsOutside
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import DeleteRange, Put
@@ -44,6 +48,10 @@ def resolving_to(*addresses: str) -> Resolve:
     return resolve
 
 
+async def _responds(_address: str) -> str:
+    return "404"
+
+
 class MovableClock(SystemClock):
     offset = timedelta()
 
@@ -61,6 +69,11 @@ class Leader:
         self.clock = MovableClock()
         self.check = ChallengeCheck(self.memory, HTTP_PORT, 0, resolving_to())
         self.hides_from_authority = False
+        self.dns = DnsOutside()
+
+    @property
+    def checks(self) -> Checks:
+        return Checks(self.check, ZoneCheck(self.memory, self.dns, self.manager.sealer))
 
     async def new_epoch(self) -> int:
         await self.manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
@@ -73,10 +86,13 @@ class Leader:
         memory, sealer, clock = self.memory, self.manager.sealer, self.clock
         controllers: dict[str, Callable[[Context], Reconcile]] = {
             "certificates": lambda c: (
-                Issuer(memory, c.commit, c.jobs, self.check, sealer, clock).reconcile
+                Issuer(memory, c.commit, c.jobs, self.checks, sealer, clock).reconcile
             ),
             "certificate renewal info": lambda c: (
                 RenewalInfoPoller(memory, c.commit, sealer, clock).reconcile
+            ),
+            "DNS records": lambda c: (
+                DnsRecords(memory, c, self.dns, _responds, sealer, clock).reconcile
             ),
         }
         epoch = await self.new_epoch()

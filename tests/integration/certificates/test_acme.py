@@ -144,7 +144,7 @@ async def test_next_leader_resumes_order_after_any_step(
     sealer, clock, spec = leader.manager.sealer, leader.clock, Inventory(leader.memory).spec
     accounts = Accounts(records, sealer, clock)
     with pytest.raises(NotStored):
-        await OrderAttempt(NAME, spec, records, accounts, leader.check, sealer, clock).run()
+        await OrderAttempt(NAME, spec, records, accounts, leader.checks, sealer, clock).run()
     assert pebble.count(ISSUED) == (writes == 8)
     async with leader.leading():
         await leader.issued(NAME)
@@ -415,11 +415,29 @@ async def test_a_wildcard_is_issued_through_the_dns_hook(
     async with leader.leading():
         for name in ("*.example.com", "example.com", NAME):
             await leader.issued(name)
-    assert pebble.count(ORDERS) == len(leader.delivery().certificates) == 2
+    assert len(leader.delivery().certificates) == 2
+    assert pebble.count(ORDERS) == 3, "example.com tries HTTP-01 first"
     calls = pebble.dns_hook.with_suffix(".calls").read_text().splitlines()
     assert (
         calls == [f"{verb} _acme-challenge.example.com." for verb in ("present", "cleanup")] * 2
     )
+
+
+async def test_plain_name_runs_the_hook_only_if_no_node_serves_the_challenge(
+    leader: Leader, pebble: Pebble
+) -> None:
+    calls = pebble.dns_hook.with_suffix(".calls")
+    calls.write_text("")
+    await leader.configure(dns_hook=str(pebble.dns_hook))
+    async with leader.leading():
+        await leader.issued(NAME)
+        assert not calls.read_text()
+        for node in HOSTNAMES:
+            await leader.move_host(node, SILENT)
+        await leader.manager.create(routed("z.example.com"))
+        await leader.issued("z.example.com")
+    assert "present _acme-challenge.z.example.com." in calls.read_text()
+    assert pebble.count(ORDERS) == 2
 
 
 async def test_dns_hook_error_is_shown_and_other_domains_use_http(
