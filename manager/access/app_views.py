@@ -68,9 +68,10 @@ def visible_certificates(
 def visible_ingress(view: View, status: IngressStatus) -> IngressStatus:
     if not caller_apps():
         return status
-    own = service_names(view)
+    own, domains = service_names(view), domains_of(view, caller_apps())
     return replace(
         status,
+        dns_names=tuple(n for n in status.dns_names if n in domains or n.startswith("*.")),
         spec=IngressSpec(email=status.spec.email, acme_directory=status.spec.acme_directory),
         image="",
         pinned_image="",

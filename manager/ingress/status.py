@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from manager.capabilities import has_capability
+from manager.ingress.dns.zones import managed_names
 from manager.ingress.front_proxies import proxy_status
 from manager.ingress.routing_table import routing_table
 from manager.ingress.traefik_service import (
@@ -62,6 +63,7 @@ def ingress_status(view: View) -> IngressStatus:
         hosts=tuple(hosts),
         routes=table.routes,
         problems=table.problems,
+        dns_names=tuple(name.name for _, name in managed_names(view)),
         has_mesh=has_mesh(view),
         floating_ip=floating_ip_of(view) or "",
         image=container.image if container else "",

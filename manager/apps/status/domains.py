@@ -10,6 +10,7 @@ from manager.apps.records.settings import added_domains
 from manager.ingress.certificates.inventory import Inventory
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.status import status_of
+from manager.ingress.dns.domain_checks import managed_check
 from manager.ingress.dns_check import dns_check, dns_check_behind_proxies
 from manager.ingress.dns_lookup import Resolve
 from manager.ingress.domain_ownership import dashboard_domain
@@ -131,7 +132,7 @@ async def checked(
         for host in (_host(row),)
     )
     return DomainList(
-        domains=tuple(domains),
+        domains=tuple(replace(row, dns=managed_check(view, row)) for row in domains),
         addresses=(floating,) if floating else tuple(serving),
         is_ingress_on=ingress.on,
         has_acme=bool(directory_of(ingress.spec)),

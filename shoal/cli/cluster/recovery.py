@@ -25,6 +25,7 @@ from shoal.model.api.volume_backups import RestoreState, RestoreStatus, app_comm
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
 from shoal.model.formats.wording import first_names, utc_text
 from shoal.model.ingress.api import IngressStatus
+from shoal.model.ingress.dns_records import answering_name
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.recreation import (
@@ -253,7 +254,8 @@ def _apps_of(status: RecreationStatus) -> set[str]:
 
 def _about_dns(ingress: IngressStatus) -> Iterator[str]:
     urls = (route.url.partition("://")[2] for route in ingress.routes)
-    if not (domains := sorted({url.partition("/")[0] for url in urls} - {""})):
+    hosts = {url.partition("/")[0] for url in urls} - {""}
+    if not (domains := sorted(h for h in hosts if not answering_name(h, ingress.dns_names))):
         return
     addresses = [address for host in ingress.hosts for address in host.public_addresses]
     target = ", ".join(addresses) or "the addresses that `shoal ingress status` shows"

@@ -1,12 +1,14 @@
 """Says which IP addresses belong in the DNS records of a domain."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster
 from shoal.model.formats.addresses import family_of
+from shoal.model.formats.wording import first_names
 from shoal.model.ingress.api import IngressStatus
+from shoal.model.ingress.dns_records import answering_name
 from shoal.model.ingress.floating_ip import floating_advice
 from shoal.model.public_addresses import is_private
 
@@ -50,6 +52,18 @@ def dns_advice(status: IngressStatus) -> Iterator[str]:
     if hidden := [host.name for host in serving if not host.public_addresses]:
         names = ", ".join(hidden[:_MAX_NAMED]) + (", …" if hidden[_MAX_NAMED:] else "")
         yield f"Visitors cannot reach {names} directly; the other nodes forward requests there."
+
+
+def advice_for_domains(status: IngressStatus, domains: Collection[str]) -> Iterator[str]:
+    """Yield `dns_advice`, unless Shoal manages the records of all of the domains."""
+    managed = sorted(domain for domain in domains if answering_name(domain, status.dns_names))
+    others = sorted(set(domains).difference(managed))
+    if managed:
+        rest = f" For {first_names(others, _MAX_NAMED)}:" if others else ""
+        names = first_names(managed, _MAX_NAMED)
+        yield f"Shoal manages the DNS records of {names}: see `shoal dns ls`.{rest}"
+    if others or not managed:
+        yield from dns_advice(status)
 
 
 def _records(kind: str, addresses: list[str]) -> str:

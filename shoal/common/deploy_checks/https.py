@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Collection, Container
 from msgspec.structs import replace
 
 from shoal.common.clock import monotonic
-from shoal.common.deploy_checks.dns_advice import await_address_checks, dns_advice
+from shoal.common.deploy_checks.dns_advice import advice_for_domains, await_address_checks
 from shoal.common.deploy_checks.ingress_switch import await_traefik, switch_on
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress
@@ -15,7 +15,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus, Source
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
-from shoal.model.ingress.routes import urls_of
+from shoal.model.ingress.routes import routes_of, urls_of
 from shoal.model.spec.service import ServiceSpec
 
 _CERTIFICATE_SECONDS = 60
@@ -39,12 +39,13 @@ async def ensure_ingress(
         if email:
             display.note("--email is not used: no service has a domain (see --domain)")
         return None
+    domains = {host for spec in specs for host in routes_of(spec).hosts}
     if is_new:
-        return await _await_new_ingress(cluster, cluster.ingress(), display)
+        return await _await_new_ingress(cluster, cluster.ingress(), domains, display)
     status = await cluster.ingress()
     if status.on:
         if status.has_mesh or status.floating_ip:  # no Docker command shows these addresses
-            await _advise_on_dns(cluster, status, display)
+            await _advise_on_dns(cluster, status, domains, display)
         if email and not status.spec.email:
             return await switch_on(cluster, replace(status.spec, email=email))
         if email not in ("", status.spec.email):
@@ -61,24 +62,26 @@ async def ensure_ingress(
             "the ingress was turned off, so domains are unreachable: run shoal ingress on"
         )
     return await _await_new_ingress(
-        cluster, cluster.turn_on_ingress(IngressSpec(email=email)), display
+        cluster, cluster.turn_on_ingress(IngressSpec(email=email)), domains, display
     )
 
 
 async def _await_new_ingress(
-    cluster: Cluster, turned_on: Awaitable[IngressStatus], display: Display
+    cluster: Cluster, turned_on: Awaitable[IngressStatus], domains: set[str], display: Display
 ) -> IngressStatus:
     """Show how the ingress starts for the first time, and the DNS records that it needs."""
     display.note("Enabling the ingress: it uses ports 80 and 443 on every node.")
     display.update(Progress(kind="ingress", name="", state="Starting"))
     status = await await_traefik(cluster, await turned_on)
     display.update(Progress(kind="ingress", name="", state="Running", done=True))
-    await _advise_on_dns(cluster, status, display)
+    await _advise_on_dns(cluster, status, domains, display)
     return status
 
 
-async def _advise_on_dns(cluster: Cluster, status: IngressStatus, display: Display) -> None:
-    for sentence in dns_advice(await await_address_checks(cluster, status)):
+async def _advise_on_dns(
+    cluster: Cluster, status: IngressStatus, domains: set[str], display: Display
+) -> None:
+    for sentence in advice_for_domains(await await_address_checks(cluster, status), domains):
         display.note(sentence)
 
 

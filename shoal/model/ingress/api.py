@@ -89,6 +89,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     """The output of `shoal ingress status`.
 
     Attributes:
+        dns_names: the names whose DNS records Shoal manages.
         configured: the ingress has been on before, so its settings are stored.
         floating_ip: empty unless one is in use.
         image: the image of Traefik's service.
@@ -103,6 +104,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     hosts: tuple[IngressHost, ...] = ()
     routes: tuple[RouteStatus, ...] = ()
     problems: tuple[RouteProblem, ...] = ()
+    dns_names: tuple[str, ...] = ()
     has_mesh: bool = False
     floating_ip: str = ""
     image: str = ""
