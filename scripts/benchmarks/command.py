@@ -15,6 +15,7 @@ from scripts.benchmarks import (
     build,
     dashboard,
     deploy,
+    dns_records,
     endpoints,
     failover,
     floating_ip,
@@ -54,7 +55,7 @@ def main() -> int:
     network_parser.add_argument("--rounds", type=int, default=5)
     network_parser.add_argument("--seconds", type=float, default=2.0)
     _add_failover_benchmarks(benchmarks.add_parser("failover"), benchmarks.add_parser("loss"))
-    _add_rounds(benchmarks.add_parser, run=30, redeploys=3)
+    _add_rounds(benchmarks.add_parser, run=30, redeploys=3, dns=3)
     endpoints_parser = benchmarks.add_parser("endpoints")
     for flag, default in (("few", 10), ("many", 200), ("rounds", 10)):
         endpoints_parser.add_argument(f"--{flag}", type=int, default=default)
@@ -243,6 +244,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "network": lambda arguments: network.network(arguments.rounds, arguments.seconds),
     "failover": lambda arguments: failover.failover(arguments.rounds),
     "loss": lambda arguments: failover.packet_loss(arguments.percent, arguments.seconds),
+    "dns": lambda arguments: dns_records.dns_records(arguments.rounds),
     "endpoints": lambda arguments: endpoints.endpoints(
         arguments.few, arguments.many, arguments.rounds
     ),
