@@ -261,7 +261,7 @@ class Manager:
                 parts.loop_statistics,
             )
             backend.backups, backend.traffic = manager.backups, parts.traffic
-            backend.image_hosts = parts.image_hosts
+            backend.image_hosts, backend.dns = parts.image_hosts, parts.env.dns
             limit_writes(backend, self._config)
             async with EngineServer(cluster_api(backend), identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)

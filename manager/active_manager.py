@@ -18,6 +18,7 @@ from manager.dispatcher.service import ACCESS as DISPATCHER_ACCESS
 from manager.images.locations import ACCESS as IMAGES_ACCESS
 from manager.images.locations import ImageLocations
 from manager.ingress.certificates.challenge_check import ChallengeCheck
+from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.service_probes import probe_service
 from manager.membership.join_listener import JoiningListener
 from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
@@ -75,6 +76,7 @@ class ActiveManager:
             alert_copy=host.alert_copy,
             challenge_check=ChallengeCheck(memory),
             ask_ingress=ask_ingress,
+            dns=DnsOutside(),
             probe_service=partial(probe_service, memory, host.clock),
             free_disk=lambda: shutil.disk_usage(config.state).free,
             follow_traffic=partial(follow_agent, agents),

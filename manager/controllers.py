@@ -23,6 +23,7 @@ from manager.disk_reserve import keep_disk_reserve
 from manager.dispatcher import session_balancing
 from manager.images import copies, prefetch
 from manager.ingress.certificates.schedule import affects_plan
+from manager.ingress.dns.events import affects_dns_records, has_dns_records
 from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
 from manager.membership import leader_failover, manager_addresses
 from manager.membership.autolock import follow_autolock
@@ -55,11 +56,13 @@ from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
 from shoal.model.image_backups import ImageBackup
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
+from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
 from shoal.model.objects import Cluster, Node, Service, Task
+from shoal.model.public_addresses import NodeAddresses
 from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.releases import ClusterFormat
 from shoal.model.restore_tests import RestoreTestRecord
@@ -80,16 +83,23 @@ def _has_ingress_settings(view: View) -> bool:
 
 def _issuer(m: ManagerParts, c: Context) -> Reconcile:
     from manager.ingress.certificates.issuer import Issuer
+    from manager.ingress.certificates.ordering import Checks
+    from manager.ingress.dns.challenges import ZoneCheck
 
-    return Issuer(
-        m.memory, c.commit, c.jobs, m.env.challenge_check, m.sealer, m.clock
-    ).reconcile
+    checks = Checks(m.env.challenge_check, ZoneCheck(m.memory, m.env.dns, m.sealer))
+    return Issuer(m.memory, c.commit, c.jobs, checks, m.sealer, m.clock).reconcile
 
 
 def _renewal_info(m: ManagerParts, c: Context) -> Reconcile:
     from manager.ingress.certificates.renewal_info import RenewalInfoPoller
 
     return RenewalInfoPoller(m.memory, c.commit, m.sealer, m.clock).reconcile
+
+
+def _dns_records(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.ingress.dns.controller import DnsRecords
+
+    return DnsRecords(m.memory, c, m.env.dns, m.env.ask_ingress, m.sealer, m.clock).reconcile
 
 
 def _has_backup_schedule(view: View) -> bool:
@@ -348,6 +358,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
             Certificate,
             CertificateOrder,
             CertificateRenewal,
+            *(DnsZone, DnsZoneState, PendingTakeOver),
         ),
         only_if=affects_plan,
         retry=Backoff(first=2.0, cap=30.0),
@@ -361,6 +372,20 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(IngressSettings, Certificate),
         needed_if=_has_ingress_settings,
         imports=("manager.ingress.certificates.renewal_info",),
+    ),
+    Controller(
+        "DNS records",
+        Scope.LEADER,
+        _dns_records,
+        woken_by=(
+            *(DnsZone, PendingTakeOver, FloatingIP, IngressSettings, CertificateOrder),
+            *(Node, NodeAddresses, NodeShutdown, Service, Task),
+        ),
+        only_if=affects_dns_records,
+        batch_seconds=0.1,
+        retry=Backoff(first=0.2, cap=2.0),
+        needed_if=has_dns_records,
+        imports=("manager.ingress.dns.controller",),
     ),
     Controller(
         "port addresses",

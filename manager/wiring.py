@@ -33,6 +33,7 @@ from manager.dispatcher.status import StatusWriter
 from manager.images.hosts import ImageHosts
 from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.delivery import IngressDelivery
+from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.service_probes import ProbeService
 from manager.leader import Leadership
 from manager.membership.etcd_member import EtcdMember, EtcdMembership
@@ -97,6 +98,7 @@ class Environment(Struct, frozen=True, kw_only=True):
         is_host_up_at: the same for any `host:port`.
         alert_copy: reads the local copy of the alert channels.
         ask_ingress: requests port 80 at an IP address of a node.
+        dns: calls the providers of DNS zones.
         probe_service: requests a service's URLs and published ports on the nodes.
         free_disk: returns the free bytes on etcd's disk.
         host: None in the simulation.
@@ -116,6 +118,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     alert_copy: Callable[[], LocalCopy]
     challenge_check: ChallengeCheck
     ask_ingress: AskIngress
+    dns: DnsOutside
     probe_service: ProbeService
     free_disk: Callable[[], int]
     follow_traffic: FollowTraffic

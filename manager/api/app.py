@@ -62,6 +62,7 @@ def cluster_api(backend: Backend) -> Router:
         EventHandlers(backend),
     )
     router.bind_lazily("backups", partial(load_volume_backups, backend))
+    router.bind_lazily("dns", partial(load_dns, backend))
     router.bind_lazily("editor", partial(load_editor, backend))
     router.bind_lazily("hosts", partial(load_hosts, backend))
     router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
@@ -70,6 +71,14 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("recovery", partial(load_recovery, backend))
     ContainerHandlers(backend).add_to(router)
     return router
+
+
+async def load_dns(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of DNS records."""
+    await import_in_thread("manager.api.dns")
+    from manager.api.dns import DnsHandlers
+
+    return (DnsHandlers(backend),)
 
 
 async def load_editor(backend: Backend) -> tuple[object, ...]:

@@ -13,6 +13,7 @@ from manager.agents.connector import AgentConnector
 from manager.backup.backups import Backups
 from manager.control.operations import Operations
 from manager.images.hosts import ImageHosts
+from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.dns_lookup import Resolve, resolve_addresses
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.traffic.agent_stream import follow_agent
@@ -64,6 +65,7 @@ class Backend:
         self.clock = clock
         self.loop_statistics = loop_statistics or LoopStatistics()
         self.resolve: Resolve = resolve_addresses
+        self.dns = DnsOutside()
         self.backups: Backups | None = None
         self.image_hosts: ImageHosts | None = None
         self.traffic = TrafficWatch(operations.memory, partial(follow_agent, agents))

@@ -44,6 +44,7 @@ from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
+from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import (
     Cluster,
@@ -134,6 +135,7 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 | RequestedBackups()
                 | ImageVerification()
                 | Recreation()
+                | DnsZoneState()
             ):
                 continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():
@@ -202,12 +204,21 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
         fields += [name for name in differing_fields(before, after) if name not in _BOOKKEEPING]
     old, new = _public_values(before), _public_values(after)
     words = {k: f"{k} {old[k]} -> {v}" for k, v in new.items() if old.get(k, v) != v}
+    words["is paused"] = words.get("changes", "is paused")
     words["sealed"] = "credentials"
     words["is join port open"] = words.get("join port", "")
     return ", ".join(words.get(field, field.removeprefix("sealed ")) for field in fields)
 
 
 def _public_values(stored: StoredObject) -> dict[str, str]:
+    if not isinstance(stored, DnsZone):
+        return _plain_values(stored)
+    names = " ".join(name.name for name in stored.names if not name.is_removed)
+    changes = "paused" if stored.is_paused else "on"
+    return {"provider": stored.provider, "names": names or "none", "changes": changes}
+
+
+def _plain_values(stored: StoredObject) -> dict[str, str]:
     if isinstance(stored, Node):
         return {"role": stored.spec.role, "availability": stored.spec.availability}
     if isinstance(stored, AppDomains):

@@ -77,6 +77,7 @@ GROUPS = {
         Verb(
             "ingress", "shoal.cli.ingress.command", "manage the HTTPS ingress: on, off, status"
         ),
+        Verb("dns", "shoal.cli.ingress.dns", "keep DNS records pointed to the live nodes"),
         Verb("dashboard", "shoal.cli.access.dashboard", "enable and open the dashboard"),
         Verb(
             "access", "shoal.cli.access.command", "manage users and remote access: add, ls, rm"

@@ -33,6 +33,7 @@ class Capability(Enum):
     TLS_PORTS = "0.3", "a domain for a port with its own TLS"
     VOLUME_BACKUPS = "0.3", "a scheduled backup of volumes"
     APP_DEFINITIONS = "0.4", "restoring an app without its project"
+    DNS_RECORDS = "0.4", "shoal dns"
     FILE_EDITS = "0.4", "updating untracked files in a volume that the app has written to"
     FLOATING_IP = "0.4", "a floating IP"
 

@@ -61,6 +61,7 @@ class Manager(ManagerParts):
             alert_copy=partial(outside.alert_copy, node),
             challenge_check=ClosedPort80(memory),
             ask_ingress=outside.ask_ingress,
+            dns=outside.dns,
             probe_service=probe_by_image,
             free_disk=lambda: 1 << 40,
             follow_traffic=partial(outside.follow_traffic, node),

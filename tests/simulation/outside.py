@@ -6,6 +6,7 @@ from datetime import datetime
 from functools import partial
 from typing import NoReturn
 
+from tests.doubles.dns_provider import MemoryProvider
 from typing_extensions import override
 
 from manager.agents.connector import AgentConnector
@@ -35,6 +36,7 @@ class OutsideServices:
         self.backups: list[NodeID] = []
         self.alerts: list[Message] = []
         self.storage_error: Exception | None = None
+        self.dns = MemoryProvider()
         self._alert_files: dict[NodeID, bytes] = {}
 
     async def save_backup(

@@ -30,6 +30,7 @@ from manager.backup.verification import checked_snapshot
 from manager.backup.volumes.restore_plan import check_request
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
+from manager.ingress.dns.zones import pause_after_restore
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
 from manager.mesh.admission import initial_records
@@ -106,6 +107,7 @@ def steps(
         lambda view: node_records.end_past_drains(view, known),
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
         lambda view: map(Delete, view.all_keyed(VolumeRequest)),
+        lambda view: pause_after_restore(view, now),
         waivers.grant,
     )
 

@@ -25,6 +25,7 @@ from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import is_global, is_job, job_schedule
 from shoal.model.ids import NodeID
 from shoal.model.image_backups import ImageRecoveryFailure
+from shoal.model.ingress.dns_records import DnsAddresses
 from shoal.model.ingress.floating_ip import without_floating_labels
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
@@ -51,6 +52,7 @@ _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
     *(MeshSettings, MeshMember, NodeAddresses, ConstraintWaivers, Alert, OneOff),
     *(OutdatedCopy, DiscardedCopy, ReplicatedVolume, VolumeRequest, VolumeHold),
     *(AppRestore, ImageRecoveryFailure, PendingTakeOver, Recreation, RollingReboot),
+    DnsAddresses,
 )
 _ORPHANED = "its node belongs to the cluster from whose backup this one was created"
 

@@ -18,6 +18,7 @@ from manager.monitoring.problems.autoscaling import services_at_max
 from manager.monitoring.problems.canaries import canary_problems
 from manager.monitoring.problems.copied_nodes import copied_nodes
 from manager.monitoring.problems.crowded_services import crowded_services
+from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
@@ -103,6 +104,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.certificate_problems(facts),
         *cluster.route_problems(facts, broken),
         *unserved_domains(view),
+        *dns_problems(view),
         *ingress.missing_ingress(view),
         *floating_ip_problems(view, facts),
         *ingress.forgeable_addresses(view),

@@ -86,6 +86,9 @@ shoal access ls
 shoal token create --app shop
 shoal token ls
 shoal token rm shop-ci
+shoal dns connect example.com --provider cloudflare
+shoal dns add example.com '*.example.com'
+shoal dns ls
 shoal alerts add ntfy https://ntfy.example.com/ops
 shoal alerts test
 shoal audit --since 2h shop

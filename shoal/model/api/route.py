@@ -15,6 +15,7 @@ VIEWER, DEPLOYER, ADMIN = Role.VIEWER, Role.DEPLOYER, Role.ADMIN
 Feature = Literal[
     "backups",
     "builder",
+    "dns",
     "editor",
     "hosts",
     "lifecycle",

@@ -217,6 +217,15 @@ CERTIFICATE_RETRY = Route(
 )
 CERTIFICATE_REMOVE = Route("DELETE", "/shoal/v1/ingress/certificates/{name}", ADMIN)
 
+# DNS records
+DNS_STATUS = Route("GET", "/shoal/v1/dns", VIEWER, feature="dns")
+DNS_CONNECT = Route("POST", "/shoal/v1/dns/zones", ADMIN, feature="dns")
+DNS_DISCONNECT = Route("DELETE", "/shoal/v1/dns/zones/{zone}", ADMIN, feature="dns")
+DNS_ADD = Route("POST", "/shoal/v1/dns/names", ADMIN, feature="dns")
+DNS_REMOVE = Route("POST", "/shoal/v1/dns/names/remove", ADMIN, feature="dns")
+DNS_PAUSE = Route("POST", "/shoal/v1/dns/pause", ADMIN, feature="dns")
+DNS_RESUME = Route("POST", "/shoal/v1/dns/resume", ADMIN, feature="dns")
+
 # Monitoring
 PROBLEMS = Route(
     "GET", "/shoal/v1/problems", VIEWER, unmasked_for=VIEWER, stream=True, scope=Scope.HANDLER
