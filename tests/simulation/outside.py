@@ -6,7 +6,6 @@ from datetime import datetime
 from functools import partial
 from typing import NoReturn
 
-from tests.doubles.dns_provider import MemoryProvider
 from typing_extensions import override
 
 from manager.agents.connector import AgentConnector
@@ -20,6 +19,7 @@ from shoal.model.backup import BackupSchedule
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.traffic import NodeTraffic, TrafficQuery
+from tests.doubles.dns_provider import MemoryProvider
 
 BACKUP_SECONDS = 1.0
 

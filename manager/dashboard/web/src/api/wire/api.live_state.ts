@@ -88,6 +88,8 @@ export interface NodeRow {
   UsedMemoryBytes: number;
   DiskBytes: number;
   UsedDiskBytes: number;
+  Reboot: string;
+  RebootNeeded: string;
 }
 
 export interface ServiceRow {

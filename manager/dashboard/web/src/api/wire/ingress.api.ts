@@ -7,9 +7,12 @@ export interface IngressStatus {
   Hosts: IngressHost[];
   Routes: RouteStatus[];
   Problems: RouteProblem[];
+  DNSNames: string[];
   HasMesh: boolean;
+  FloatingIP: string;
   Image: string;
   PinnedImage: string;
+  Proxies: ProxyStatus | null;
 }
 
 export interface IngressSpec {
@@ -40,4 +43,10 @@ export interface RouteStatus {
 export interface RouteProblem {
   Service: string;
   Message: string;
+}
+
+export interface ProxyStatus {
+  TrustedProxies: string[];
+  ProxyProtocol: string[];
+  Warnings: string[];
 }

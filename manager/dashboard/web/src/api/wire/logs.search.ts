@@ -13,4 +13,6 @@ export interface LogEntry {
   Stream: string;
   Level: "" | "debug" | "error" | "fatal" | "info" | "trace" | "warn";
   Text: string;
+  Data?: string;
+  Offset?: number;
 }
