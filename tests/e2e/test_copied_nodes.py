@@ -67,7 +67,7 @@ def copy_problems(cluster: Cluster) -> list[str]:
 
 
 def start_clone(cluster: Cluster, original: str, clone: str) -> dict[str, str]:
-    """Start a copy beside its original, check the effects, and return the containers of `db`."""
+    """Start a copy beside its original, check the effects, and return the tasks of `db`."""
     copy_disk(cluster, original, clone)
     cluster.sandbox("start", original)
     db = await_db(cluster, original)
