@@ -54,6 +54,7 @@ SHARED_MODULES = (
     "shoal.model.api.charts",
     "shoal.model.api.host_usage",
     "shoal.model.api.metrics",
+    "shoal.model.api.quorum",
     "shoal.model.api.repositories",
     "shoal.model.api.self_test",
     "shoal.model.capabilities",
