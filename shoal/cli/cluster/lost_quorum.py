@@ -27,7 +27,7 @@ from shoal.cli.client.selection import (
 from shoal.cli.cluster import survivors
 from shoal.cli.cluster.nodes import inspect_node, wait_for_role, wait_while
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
-from shoal.cli.cluster.survivors import Plan, names_of
+from shoal.cli.cluster.survivors import Plan
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
@@ -259,6 +259,7 @@ async def _force(kept: _Host, hosts: Sequence[_Host]) -> None:
 async def _bring_back(cluster: Client, plan: Plan) -> None:
     """Wait until the other survivors are workers, and promote an even number of them."""
     try:
+        await wait_for_role(cluster, plan.kept.node_id)
         for manager in plan.others:
             print(printable(f"Waiting for {manager.name} to follow."), flush=True)
             await wait_for_role(cluster, manager.node_id)
@@ -268,5 +269,5 @@ async def _bring_back(cluster: Client, plan: Plan) -> None:
     except ClusterError as error:
         raise FailedPrecondition(
             f"{error}\nThe cluster works, so it needs no second recovery. Once `shoal node ls`"
-            f" shows {names_of(plan.others)} as ready, use `shoal node promote`."
+            " shows the nodes as ready, use `shoal node promote`."
         ) from error

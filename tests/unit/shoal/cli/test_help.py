@@ -44,7 +44,7 @@ def test_help_and_version_are_also_commands(shoal):
 
 
 def test_help_of_a_subcommand_has_only_its_own_examples(shoal):
-    assert shoal("node add --help")[1].endswith("examples:\n  shoal node add root@d\n")
+    assert shoal("node rm --help")[1].endswith("examples:\n  shoal node rm d\n")
 
 
 def test_each_command_has_an_example():
