@@ -92,13 +92,9 @@ class ClusterAgentFactory:
             lambda: agent.manager_addresses(),
             lambda: [manager.node_id for manager in agent.state().managers],
         )
-        files = in_memory_secrets.dependencies
+        credentials, files = in_memory_secrets.credentials, in_memory_secrets.dependencies
         controllers = EngineControllers(
-            self._engine,
-            images,
-            in_memory_secrets.credentials,
-            files,
-            lambda: worker.assignments,
+            self._engine, images, credentials, files, lambda: worker.assignments
         )
         proxies = Proxies(
             controllers,
