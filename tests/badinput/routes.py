@@ -237,6 +237,7 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     ),
     # These bodies are rejected in the end, so the cluster sends nothing and opens no port.
     shoal_routes.CERTIFICATE_ADD: Example(body={"Pem": "none"}),
+    shoal_routes.FLOATING_IP_SET: Example(body={"Address": "none"}),
     shoal_routes.CHANNEL_SET: Example(body={"Kind": "mail", "URL": "a"}),
     shoal_routes.SILENCE_ADD: Example(body={"Match": "nosuch"}),
     shoal_routes.ALERT_SETTINGS: Example(body={"Delay": "a", "Link": "a"}),
