@@ -30,6 +30,8 @@ def why_paused(view: View) -> str:
     """Return why the schedule begins no reboot, or ""."""
     if awaits_take_over(view):
         return f"this cluster was created from a backup; `{TAKE_OVER_COMMAND}` resumes it"
+    if (schedule := view.keyed(RebootSchedule, SCHEDULE)) and schedule.is_restored:
+        return f"this cluster was restored from a backup; `{schedule.command}` resumes it"
     queue = view.keyed(RollingReboot, QUEUE)
     if queue is not None and queue.state is QueueState.STOPPED:
         return f"the last rolling reboot has stopped; `{CANCEL_COMMAND}` resumes the schedule"

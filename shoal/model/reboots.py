@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from datetime import datetime
 from enum import StrEnum
+from shlex import join
 
 from msgspec import Struct, field
 
@@ -92,7 +93,12 @@ class RollingReboot(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class RebootSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
-    """When the leader begins a rolling reboot. `nodes` has the named ones' names, by ID."""
+    """When the leader begins a rolling reboot.
+
+    Attributes:
+        nodes: the names of the named ones, by ID.
+        is_restored: `shoal restore` has paused it, until a user sets it again.
+    """
 
     table = "reboot-schedule"
 
@@ -100,3 +106,10 @@ class RebootSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
     selection: Selection
     nodes: Mapping[NodeID, str] = field(default_factory=dict)
     due_at: datetime
+    is_restored: bool = False
+
+    @property
+    def command(self) -> str:
+        """The command that sets this schedule."""
+        nodes = self.nodes.values() or (f"--{self.selection}",)
+        return join(("shoal", "node", "reboot", *nodes, "--schedule", self.cron))

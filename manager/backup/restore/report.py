@@ -12,6 +12,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
 from shoal.model.ingress.dns_records import DnsZone
+from shoal.model.reboots import RebootSchedule
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
@@ -64,6 +65,9 @@ def notes(
             for service in view.services()
             for task in view.tasks_of_service(service.id)
             if task.wanted and not task.ended and OutdatedTasks(view, service).includes(task)
+        ),
+        "scheduled reboots are paused in case the old cluster runs; to resume them, run": (
+            schedule.command for schedule in view.all_keyed(RebootSchedule)
         ),
         "not in the backup; their containers are removed, their volumes stay": (
             task.service_name for task in found if view.service(task.service_id) is None

@@ -57,10 +57,11 @@ from shoal.common.pki.identity import Identity, IdentityStore, identity_of
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import Contents, HostState, RestoreReport
-from shoal.model.changes import Create, Delete, Group
+from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo, Node
+from shoal.model.reboots import RebootSchedule
 from shoal.model.recreation import Origin
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.spec.node import NodeSpec
@@ -105,6 +106,10 @@ def steps(
         lambda view: volumes.record_marks(view, states, now),
         lambda view: volumes.correct_volume_reports(view, states),
         lambda view: node_records.end_past_drains(view, known),
+        lambda view: (
+            Update(replace(schedule, is_restored=True, updated_at=now))
+            for schedule in view.all_keyed(RebootSchedule)
+        ),
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
         lambda view: map(Delete, view.all_keyed(VolumeRequest)),
         lambda view: pause_after_restore(view, now),

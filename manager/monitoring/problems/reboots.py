@@ -1,4 +1,4 @@
-"""The problems of a rolling reboot that has stopped, and of reboots that are long overdue."""
+"""The problems of reboots that have stopped, are paused, or are long overdue."""
 
 from collections.abc import Iterator
 from datetime import datetime, timedelta
@@ -26,6 +26,8 @@ def reboot_problems(view: View, now: datetime) -> Iterator[Problem]:
     queue = view.keyed(RollingReboot, QUEUE)
     if queue is not None and queue.state is QueueState.STOPPED:
         yield _stopped(view, queue)
+    if (schedule := view.keyed(RebootSchedule, SCHEDULE)) and schedule.is_restored:
+        yield _paused(schedule)
     if queue is None or not queue.is_running:
         yield from _overdue(view, now)
 
@@ -60,6 +62,20 @@ def _stopped(view: View, queue: RollingReboot) -> Problem:
         since=queue.updated_at,
         hosts=(queue.current.name,) if queue.current else (),
         actions=(resume, dismiss) if left else (dismiss,),
+    )
+
+
+def _paused(schedule: RebootSchedule) -> Problem:
+    return Problem(
+        id="reboot/paused",
+        kind=ProblemKind.ROLLOUT_STUCK,
+        severity=Severity.WARNING,
+        title="Scheduled reboots are paused",
+        reason="This cluster was restored from a backup, and the old one may still be running.",
+        actions=(
+            Action(label="Resume them", command=schedule.command),
+            Action(label="Remove the schedule", command="shoal node reboot --schedule off"),
+        ),
     )
 
 

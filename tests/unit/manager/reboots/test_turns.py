@@ -6,6 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
+from manager.backup.restore.report import notes
+from manager.backup.restore.restorer import steps
 from manager.backup.take_over import paused_work
 from manager.ingress.dns.presence import DnsPresence
 from manager.monitoring.problems.reboots import reboot_problems
@@ -241,6 +243,21 @@ def test_schedule_is_paused_until_the_take_over_and_after_a_stop() -> None:
     begin(view, "w1")
     view.put(replace(view.keyed(RollingReboot, QUEUE), state=QueueState.STOPPED))
     assert scheduled(view, 4 * 3600) is None
+
+
+def test_restore_pauses_the_schedule_until_it_is_set_again() -> None:
+    view, request = cluster(), RebootRequest(nodes=("w1",), cron="0 4 * * *")
+    view.put(requests.new_schedule(view, request, at(0)))
+    for step in steps(view, {}, (), "m1", ManagerInfo(addr="m1"), 2, at(60)):
+        settle(view, Decision(groups=(Group(tuple(step(view))),)))
+    command = "shoal node reboot host-w1 --schedule '0 4 * * *'"
+    (problem,) = reboot_problems(view, at(60))
+    assert problem.actions[0].command == command
+    assert command in schedule.why_paused(view)
+    assert any("scheduled reboots" in note for note in notes(view, view, "m1", {}, {}))
+    assert len(list(schedule.due_changes(view, "m1", at(4 * 3600), Ids()))) == 1
+    view.put(requests.new_schedule(view, request, at(60)))
+    assert not schedule.why_paused(view)
 
 
 def test_reboot_that_is_needed_for_a_week_is_a_problem() -> None:
