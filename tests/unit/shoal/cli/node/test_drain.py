@@ -12,6 +12,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.node import availability, drain_wait
 from shoal.model.changes import Update
 from shoal.model.errors import ClusterError
+from shoal.model.spec.service import Global, ServiceMode
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
 from tests.builders import make_service, make_spec, make_task
@@ -89,6 +90,24 @@ async def test_drain_fails_when_the_node_is_activated_meanwhile(tmp_path: Path) 
         await until(manager, lambda: manager.memory.node(WORKER).spec.availability == "drain")
         await availability._activate(client, node_command("activate", "w1"))
         assert "the drain has ended" in await waiting
+
+
+@pytest.mark.parametrize(("name", "is_awaited"), [("shoal-ingress", False), ("agent", True)])
+async def test_drain_waits_for_global_tasks_except_those_of_shoal(
+    tmp_path: Path, name: str, is_awaited: bool
+) -> None:
+    async with (
+        manager_api(tmp_path) as (manager, _),
+        aclosing(Client("manager", str(tmp_path / "manager.sock"))) as client,
+    ):
+        service = make_service(
+            "s" * 25, make_spec(name=name, mode=ServiceMode(global_=Global()))
+        )
+        task = make_task("t" * 25, service, node=WORKER, slot=0)
+        await manager.create(service)
+        await manager.create(task)
+        await report(manager, task, TaskState.RUNNING)
+        assert (await drain(client, "w1", "--timeout", "50ms") != 0) == is_awaited
 
 
 async def test_dry_run_says_when_a_reboot_would_end_the_quorum(
