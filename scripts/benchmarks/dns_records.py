@@ -79,7 +79,7 @@ class _Zone:
         return answers[0] | answers[1]
 
     def _fault(self, host: str, verb: str, *words: str) -> None:
-        _shoal("sandbox", verb, "--name", self._sandbox, host, *words)
+        _shoal("sandbox", verb, host, *words, "--name", self._sandbox)
 
 
 def _shoal(*words: str) -> None:

@@ -31,7 +31,7 @@ def pair() -> Iterator[Cluster]:
 
 @pytest.fixture
 def knot(pair: Cluster) -> Iterator[Knot]:
-    with closing(Knot(pair.machine_address())) as started:
+    with closing(Knot(pair.machine_address)) as started:
         started.start()
         yield started
 

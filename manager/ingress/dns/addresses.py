@@ -123,7 +123,8 @@ def choose(
     is_calm = not stored.changed_at <= now < stored.changed_at + BETWEEN_CHANGES
     may_change = is_calm or len(kept) < len(stored.chosen)
     # Private addresses are for a cluster whose nodes have no others.
-    has_public = not all(is_private(entry.address) for entry in standings)
+    known = [ip for node in view.nodes() for ip in public_addresses_of(view, node)]
+    has_public = not all(map(is_private, (*known, *(entry.address for entry in standings))))
     usable = {e: s for e, s in standings.items() if not (has_public and is_private(e.address))}
     chosen, suspended = list[NodeAddress](), list[NodeAddress]()
     for family in (4, 6):

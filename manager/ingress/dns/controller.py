@@ -144,12 +144,14 @@ class DnsRecords:
             self._jobs.start(("checks",), partial(self._check, batch))
 
     async def _check(self, entries: Iterable[NodeAddress]) -> None:
-        async with asyncio.TaskGroup() as group:
-            asked = {e: group.create_task(self._ask_ingress(e.address)) for e in entries}
-        for entry, task in asked.items():
-            self._checks[entry] = responds = bool(task.result())
+        async def check(entry: NodeAddress) -> None:
+            self._checks[entry] = responds = bool(await self._ask_ingress(entry.address))
             pause = _CHECK_SECONDS if responds else _RECHECK_SECONDS
             self._checks_due[entry] = monotonic() + pause
+
+        async with asyncio.TaskGroup() as group:
+            for entry in entries:
+                group.create_task(check(entry))
 
     def _urls(self) -> set[str]:
         return {name.address_from for _, name in managed_names(self._memory)} - {""}
