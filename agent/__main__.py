@@ -44,7 +44,7 @@ from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
 from agent.engine.backups.leftovers import remove_leftovers
-from agent.engine.engine import Engine
+from agent.engine.engine import Engine, EngineSettings
 from agent.engine.grace_periods import grace_at_shutdown
 from agent.floating_ip.controller import await_handover
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
@@ -161,17 +161,12 @@ async def _serve(
     images = ImageStore(config.images, clock, image_settings(config.host), files)
     await images.open()
     supervisor = SupervisorClient(control_fd) if control_fd >= 0 else None
-    kept = await supervisor.take_descriptors() if supervisor is not None else {}
-    dns = ContainerDns(OptionalDescriptorKeeper(supervisor), kept, random.SystemRandom())
-    stack.push_async_callback(dns.stop)
+    dns, sockets = await _take_descriptors(supervisor, stack)
     discovery = DnsServiceDiscovery(dns)
     network = await _start_network(config, discovery, clock, stack)
     runtimes = installed_runtimes(config.host.default_runtime, hierarchies)
-    runtime = await stack.enter_async_context(_runtime(config, runtimes, clock))
     settings = engine_settings(config, hierarchies, tuple(runtimes))
-    engine = await stack.enter_async_context(
-        Engine(settings, runtime, images, network, Volumes(config.volumes, clock), files, clock)
-    )
+    engine = await _start_engine(config, settings, runtimes, images, network, files, stack)
     nodes = ClusterAgentFactory(config, engine, images, network, files, clock)
     membership = HostCluster(config.host, supervisor, mesh, nodes.make, clock, nodes.rng)
     endpoints = HostNetworkEndpoints(membership, network.wait_for_network)
@@ -200,16 +195,13 @@ async def _serve(
         "membership": membership.run(),
         "replicated volumes": replication.run(),
         "state files": files.run(),
-        "network": network.run(),
-        "peer probe": network.peer_probe.run(),
-        "names": discovery.run(),
-        "network endpoints": endpoints.run(engine.network_endpoints),
+        **_networking(network, discovery, endpoints, engine),
         "API for managers": ManagersApi(membership, server).run(),
         **_image_cleanup(config, images, engine, builds),
         **observe_host(config, engine, gateway, router, activity, clock),
     }
     running = _start_background(coroutines, background, stack)
-    await _open_sockets(server, config, ListeningSockets(supervisor, kept), stack)
+    await _open_sockets(server, config, sockets, stack)
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
@@ -226,6 +218,46 @@ async def _load_peer_handlers(replication: HostReplication) -> tuple[object, ...
     from agent.api.volume_copies import VolumeCopyHandlers
 
     return (VolumeCopyHandlers(replication.peer),)
+
+
+async def _take_descriptors(
+    supervisor: SupervisorClient | None, stack: AsyncExitStack
+) -> tuple[ContainerDns, ListeningSockets]:
+    """Return the parts whose sockets the supervisor has kept from the previous agent."""
+    kept = await supervisor.take_descriptors() if supervisor is not None else {}
+    dns = ContainerDns(OptionalDescriptorKeeper(supervisor), kept, random.SystemRandom())
+    stack.push_async_callback(dns.stop)
+    return dns, ListeningSockets(supervisor, kept)
+
+
+async def _start_engine(
+    config: AgentConfig,
+    settings: EngineSettings,
+    runtimes: Mapping[str, str],
+    images: ImageStore,
+    network: HostNetwork,
+    files: StateFiles,
+    stack: AsyncExitStack,
+) -> Engine:
+    clock = SystemClock()
+    runtime = await stack.enter_async_context(_runtime(config, runtimes, clock))
+    return await stack.enter_async_context(
+        Engine(settings, runtime, images, network, Volumes(config.volumes, clock), files, clock)
+    )
+
+
+def _networking(
+    network: HostNetwork,
+    discovery: DnsServiceDiscovery,
+    endpoints: HostNetworkEndpoints,
+    engine: Engine,
+) -> Mapping[str, Coroutine[Any, Any, None]]:
+    return {
+        "network": network.run(),
+        "peer probe": network.peer_probe.run(),
+        "names": discovery.run(),
+        "network endpoints": endpoints.run(engine.network_endpoints),
+    }
 
 
 async def _start_network(

@@ -93,6 +93,7 @@ SHARED_MODULES = (
     "shoal.model.host_paths",
     "shoal.model.ingress.port_readiness",
     "shoal.model.sidecars",
+    "shoal.model.shutdowns",
 )
 """Modules whose imports cover everything that both agent and manager need."""
 

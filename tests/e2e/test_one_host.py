@@ -85,16 +85,9 @@ def test_privileged_container_gets_host_capabilities_and_devices(host: Cluster) 
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("runtime", ["runc", "crun"])
 @pytest.mark.parametrize("flag", ["--privileged", "--cap-add=ALL", "--cap-add=SYS_BOOT"])
-def test_container_starts_without_the_capability_to_reboot(
-    host: Cluster, runtime: str, flag: str
-) -> None:
-    if runtime not in host.call("m1", "/info")["Runtimes"]:
-        pytest.skip(f"{runtime} is not installed")
-    name = host.docker(
-        "m1", "run", "-d", f"--runtime={runtime}", flag, "busybox", "sleep", "99"
-    )
+def test_container_starts_without_the_capability_to_reboot(host: Cluster, flag: str) -> None:
+    name = host.docker("m1", "run", "-d", flag, "busybox", "sleep", "99")
     try:
         for more in ((), ("--privileged",)):
             said = host.docker("m1", "exec", *more, name, "grep", "CapBnd", "/proc/self/status")

@@ -57,13 +57,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     troubles = [
         found for standing in standings if (found := trouble_of_service(standing, facts))
     ]
-    by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
-    by_id: dict[str, list[Trouble]] = defaultdict(list)
-    for trouble in sorted(troubles, key=lambda one: one.name):
-        if trouble.task and trouble.task.status.err.startswith(UNRESTORED):
-            continue  # the restore's problem covers it
-        host = _host_to_blame(trouble, [*lost, *planned], filling)
-        (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
+    by_host, by_id = _by_cause(troubles, [*lost, *planned], filling)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}
     quorum = quorum_of(view, () if facts.quorum else facts.silent)
     broken = {trouble.name for trouble in troubles if trouble.severity != Severity.WARNING}
@@ -113,6 +107,20 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         ),
     ]
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
+
+
+def _by_cause(
+    troubles: Iterable[Trouble], away: Sequence[Node], filling: Container[NodeID]
+) -> tuple[dict[NodeID, list[Trouble]], dict[str, list[Trouble]]]:
+    """Group the troubles by the node that is to blame, and the others by their problem."""
+    by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
+    by_id: dict[str, list[Trouble]] = defaultdict(list)
+    for trouble in sorted(troubles, key=lambda one: one.name):
+        if trouble.task and trouble.task.status.err.startswith(UNRESTORED):
+            continue  # the restore's problem covers it
+        host = _host_to_blame(trouble, away, filling)
+        (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
+    return by_host, by_id
 
 
 def _host_to_blame(

@@ -22,8 +22,11 @@ def nodes_and_records(view: View) -> Iterable[str]:
 
 @on_change_of(Node, NodeMachine, NodeShutdown)
 def machine(event: Event, view: View) -> Iterable[str]:
-    del view
-    return (_node_id(event.object.id),)
+    """Wake a node that has a record, or reports a shutdown."""
+    node = _node_id(event.object.id)
+    reported = view.keyed(NodeMachine, node)
+    has_reported = reported is not None and bool(reported.session)
+    return (node,) if has_reported or view.keyed(NodeShutdown, node) is not None else ()
 
 
 @on_change_of(NodeShutdown, NodeMachine, Node, Service, Task, ReplicatedVolume)
