@@ -297,8 +297,8 @@ class ClusterGateway:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])
         try:
             answer = await self._manager_info()
-        except ClusterError as error:
-            reason = str(await self._explained(error))
+        except ClusterError as failure:
+            reason = str(await self._explained(failure))
             log.info("no cluster info from the manager", reason=reason)
             return ClusterInfo({**section, "Error": reason})
         return ClusterInfo(

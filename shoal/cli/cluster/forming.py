@@ -134,10 +134,12 @@ async def join_without_mesh(manager: Client, client: Client, role: str) -> None:
     """Join a host to a cluster that `docker swarm init` has created."""
     async with _time_limit(f"{client.url} did not join the cluster", _STEP_SECONDS):
         tokens = (await manager.get(docker_routes.SWARM_INSPECT.path(), _Swarm)).join_tokens
+        state = await swarm_state(manager)
+        managers = state.remote_managers or ()
+        # Another manager may be lost, and its address may now be this very host's.
+        running = [peer for peer in managers if peer.node_id == state.node_id]
         request = {
-            "RemoteAddrs": [
-                peer.addr for peer in (await swarm_state(manager)).remote_managers or ()
-            ],
+            "RemoteAddrs": [peer.addr for peer in running or managers],
             "JoinToken": tokens.manager if role == "manager" else tokens.worker,
         }
         await client.send("POST", docker_routes.SWARM_JOIN.path(), body=request)
