@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from manager import backup_controllers
+from manager import backup_controllers, ingress_controllers
 from manager.agents import agent_http
 from manager.apps.plan.address_survey import AddressFinder, affects_addresses
 from manager.apps.rollout.controller import Rollouts
@@ -79,27 +79,6 @@ def _every(seconds: float) -> Backoff:
 
 def _has_ingress_settings(view: View) -> bool:
     return bool(view.all_keyed(IngressSettings))
-
-
-def _issuer(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.ingress.certificates.issuer import Issuer
-    from manager.ingress.certificates.ordering import Checks
-    from manager.ingress.dns.challenges import ZoneCheck
-
-    checks = Checks(m.env.challenge_check, ZoneCheck(m.memory, m.env.dns, m.sealer))
-    return Issuer(m.memory, c.commit, c.jobs, checks, m.sealer, m.clock).reconcile
-
-
-def _renewal_info(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.ingress.certificates.renewal_info import RenewalInfoPoller
-
-    return RenewalInfoPoller(m.memory, c.commit, m.sealer, m.clock).reconcile
-
-
-def _dns_records(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.ingress.dns.controller import DnsRecords
-
-    return DnsRecords(m.memory, c, m.env.dns, m.env.ask_ingress, m.sealer, m.clock).reconcile
 
 
 def _has_backup_schedule(view: View) -> bool:
@@ -350,7 +329,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "certificates",
         Scope.LEADER,
-        _issuer,
+        ingress_controllers.issuer,
         woken_by=(
             IngressSettings,
             DashboardDomain,
@@ -368,7 +347,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "certificate renewal info",
         Scope.LEADER,
-        _renewal_info,
+        ingress_controllers.renewal_info,
         woken_by=(IngressSettings, Certificate),
         needed_if=_has_ingress_settings,
         imports=("manager.ingress.certificates.renewal_info",),
@@ -376,7 +355,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "DNS records",
         Scope.LEADER,
-        _dns_records,
+        ingress_controllers.dns_records,
         woken_by=(
             *(DnsZone, PendingTakeOver, FloatingIP, IngressSettings, CertificateOrder),
             *(Node, NodeAddresses, NodeShutdown, Service, Task),

@@ -42,6 +42,7 @@ SHARED_MODULES = (
     "shoal.common.linux.keep_alive",
     "shoal.common.cluster.known_managers",
     "shoal.common.aio.late_imports",
+    "shoal.common.aio.child_processes",
     "shoal.common.log",
     "shoal.common.linux.process_memory",
     "shoal.common.linux.programs",

@@ -21,6 +21,7 @@ ALLOWED = {
     "manager/ingress/service_probes.py": "users' apps",
     "manager/store/channel/frames.py": "etcd",
     "manager/ingress/certificates/challenge_check.py": "the ingress, as a CA reaches it",
+    "manager/ingress/dns/outside.py": "the URL of --address-from, over IPv4",
     "manager/mesh/reachability.py": "the ingress, as visitors reach it",
     "agent/images/registry/connection.py": "registries, and agents that act as one",
     "agent/ingress/loopback.py": "Traefik",

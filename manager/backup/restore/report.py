@@ -11,7 +11,6 @@ from manager.view import View, has_mesh, is_returning
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
-from shoal.model.ingress.dns_records import DnsZone
 from shoal.model.reboots import RebootSchedule
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.service_images import image_names
@@ -44,9 +43,6 @@ def notes(
         ),
         "may not know this host's key; run `shoal node repair USER@HOST` if they still run": (
             name_of(node) for node in others if node.id in failures and has_mesh(view)
-        ),
-        "DNS zones, paused until `shoal dns resume` in case the old cluster runs": (
-            zone.name for zone in view.all_keyed(DnsZone) if zone.is_restored
         ),
         "joined since the backup, and have no labels": (
             name_of(node)

@@ -30,7 +30,7 @@ from manager.backup.verification import checked_snapshot
 from manager.backup.volumes.restore_plan import check_request
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
-from manager.ingress.dns.zones import pause_after_restore
+from manager.ingress.dns.zones import pause_after_restore, restore_notes
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
 from manager.mesh.admission import initial_records
@@ -183,7 +183,10 @@ class Restorer(Struct, frozen=True):
             node_id=me,
             incarnation=incarnation,
             kept_tasks=report.kept_tasks(view, states),
-            notes=tuple(report.notes(backup, view, me, states, survey.failures)),
+            notes=(
+                *report.notes(backup, view, me, states, survey.failures),
+                *restore_notes(view),
+            ),
         )
         return Restored(survey.identity, frozenset(survey.states), frozenset(survivors), result)
 

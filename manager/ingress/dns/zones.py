@@ -45,6 +45,14 @@ def pause_after_restore(view: View, now: datetime) -> Iterator[Change]:
             yield Update(replace(zone, is_paused=True, is_restored=True, updated_at=now))
 
 
+def restore_notes(view: View) -> Iterator[str]:
+    if zones := [zone.name for zone in view.all_keyed(DnsZone) if zone.is_restored]:
+        yield (
+            f"DNS zones, paused until `{RESUME_COMMAND}` in case the old cluster still runs:"
+            f" {', '.join(zones)}"
+        )
+
+
 def managed_names(view: View) -> Iterator[tuple[DnsZone, DnsName]]:
     """Yield the names that admins have added and not removed."""
     for zone in view.all_keyed(DnsZone):
