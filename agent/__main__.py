@@ -182,13 +182,8 @@ async def _serve(
     gateway = ClusterGateway(config.manager_socket, membership, commands)
     builds = await stack.enter_async_context(Builds(config, engine, images, clock))
     router = app.build(engine, images, builds, gateway, host, config.bridge, clock)
-    router.bind_all(
-        RestoreHandlers(membership, commands, engine, config.manager_socket),
-        MeshHandlers(mesh, commands),
-        FloatingIPHandlers(nodes.floating),
-        QuorumHandlers(membership, gateway),
-        MachineHandlers(nodes.machine.report, partial(reboot_machine, config.run)),
-    )
+    router.bind_all(RestoreHandlers(membership, commands, engine, config.manager_socket))
+    router.bind_all(*_node_handlers(config, nodes, membership, commands, gateway))
     router.bind_lazily("replication", partial(_load_peer_handlers, replication))
     server, activity = await _api_server(config, engine, images, network, router, stack)
     coroutines = {
@@ -205,11 +200,22 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
-    return partial(
-        _shut_down,
-        nodes,
-        membership,
-        partial(_stop_containers, engine, replication, supervisor, running["membership"]),
+    stop = partial(_stop_containers, engine, replication, supervisor, running["membership"])
+    return partial(_shut_down, nodes, membership, stop)
+
+
+def _node_handlers(
+    config: AgentConfig,
+    nodes: ClusterAgentFactory,
+    membership: HostCluster,
+    commands: JoinAndLeave,
+    gateway: ClusterGateway,
+) -> tuple[object, ...]:
+    return (
+        MeshHandlers(membership.mesh, commands),
+        FloatingIPHandlers(nodes.floating),
+        QuorumHandlers(membership, gateway),
+        MachineHandlers(nodes.machine.report, partial(reboot_machine, config.run)),
     )
 
 
