@@ -314,6 +314,26 @@ class EtcdMember:
             await self._kv.member_update(status.member, (self._url,))
         return status
 
+    async def ensure_snapshot(self) -> None:
+        """Make later members copy this one's data, instead of replaying its Raft log.
+
+        After a power cut, the data can include the last entry although the log does not mark it
+        as committed. `recover` drops that entry, so a replay would give other revisions, and
+        the members would disagree on every conditional write. Any snapshot prevents a replay.
+        """
+        snapshots = Path(self._config.state) / "etcd" / DATA_DIRECTORY / "member" / "snap"
+
+        def has_snapshot() -> bool:
+            return any(snapshots.glob("*.snap"))
+
+        if has_snapshot():
+            return
+        entries = await self.snapshot_entries()
+        await self.start(snapshot_entries=1)
+        await self._wait_for_status(lambda _: has_snapshot())
+        await self.start(snapshot_entries=entries)
+        await self._wait_for_status(lambda status: status.leader == status.member)
+
     async def join(self, member_api: MemberAPI, report: Callable[[str], None]) -> Status:
         """Become a voting member; return when it votes and knows the leader.
 

@@ -44,6 +44,7 @@ async def force_new_cluster(
 ) -> None:
     """Make this host's etcd the only member, and update the stored objects to match."""
     status = await member.recover()
+    await member.ensure_snapshot()
     info = manager_info(config, status.member)
     # The other managers' sessions are lost, but their leases would keep the keys for a while.
     await kv.txn((), (DeleteRange(Prefix(SESSIONS.encode())),))

@@ -190,6 +190,25 @@ async def test_lost_quorum_is_recovered_and_other_member_rejoins(
         assert await read(two, b"k") == b"1"
 
 
+async def test_members_agree_after_a_recovery_that_follows_a_power_cut(
+    tmp_path: Path, hosts: ExitStack
+) -> None:
+    async with lab(tmp_path, hosts) as made, asyncio.timeout(120):
+        one, two = [await made.node(number) for number in (1, 2)]
+        await one.member.create()
+        await two.join(one)
+        await write(one, b"k", b"1")
+        await two.member.stop(purge_state=False)
+        await asyncio.sleep(0.2)  # etcd writes its data every 0.1 s
+        os.kill(one.running.wait_pid("etcd"), signal.SIGKILL)
+        entries = await one.member.snapshot_entries()
+        await one.member.recover()
+        await one.member.ensure_snapshot()
+        await two.join(one)
+        assert await two.kv.range(b"k") == await one.kv.range(b"k")
+        assert await one.member.snapshot_entries() == entries
+
+
 async def test_a_restarted_manager_finds_its_member_running(
     tmp_path: Path, hosts: ExitStack
 ) -> None:
