@@ -92,10 +92,12 @@ def floating_ip(parts: Sequence[str], rounds: int, loss_seconds: float) -> dict[
         if "drain" in parts:
             found["drain"] = [_drain(site) for _ in range(rounds)]
         if "power-cut" in parts:
-            connected, served = zip(*(_power_cut(site) for _ in range(rounds)), strict=True)
+            cuts = [_power_cut(site) for _ in range(rounds)]
+            connected, served, visitors = zip(*cuts, strict=True)
             found["power_cut"] = {
                 "connection": summary(list(connected)),
                 "request": summary(list(served)),
+                "visitors": visitors,
             }
         if "loss" in parts:
             found["loss"] = _loss(site, loss_seconds)
@@ -111,7 +113,7 @@ def _drain(site: FloatingSite) -> dict[str, Any]:
     return visitor.summary()
 
 
-def _power_cut(site: FloatingSite) -> tuple[float, float]:
+def _power_cut(site: FloatingSite) -> tuple[float, float, dict[str, Any]]:
     """Count from the last connection to the holder, since the command takes a while."""
     holder = site.holder()
     with site.visiting() as visitor:
@@ -122,7 +124,7 @@ def _power_cut(site: FloatingSite) -> tuple[float, float]:
         wait_until(lambda: visitor.first_success_after(back_at) is not None, "a response")
         served = visitor.first_success_after((cut_at + back_at) / 2) or 0.0
     site.sandbox("start", holder)
-    return back_at - cut_at, (back_at - cut_at) / 2 + served
+    return back_at - cut_at, (back_at - cut_at) / 2 + served, visitor.summary()
 
 
 def _longest_gap(address: str, seconds: float = 15.0) -> tuple[float, float]:

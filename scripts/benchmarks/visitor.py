@@ -30,6 +30,7 @@ class Visitor:
         self._tls = any_certificate()
         self.stop = threading.Event()
         self.visits: list[Visit] = []
+        self._lag = 0.0
 
     async def run(self) -> None:
         began = time.monotonic()
@@ -39,6 +40,7 @@ class Visitor:
                     return
                 group.create_task(self._visit())
                 await asyncio.sleep(began + number / self._rate - time.monotonic())
+                self._lag = max(self._lag, time.monotonic() - began - number / self._rate)
 
     async def _visit(self) -> None:
         began = time.monotonic()
@@ -65,9 +67,11 @@ class Visitor:
         return None if end is None else end - moment
 
     def summary(self) -> dict[str, Any]:
+        """A `visitor_lag_s` above a few tenths means that its times show a lack of CPU."""
         return {
             "requests": len(self.visits),
             "failed": dict(Counter(visit.failure for visit in self.visits if visit.failure)),
+            "visitor_lag_s": round(self._lag, 2),
             "slowest_s": round(max((visit.seconds for visit in self.visits), default=0.0), 2),
         }
 
