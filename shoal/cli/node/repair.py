@@ -27,7 +27,7 @@ from shoal.cli.cluster.host_options import (
     endpoints_of_hosts,
     with_ssh_address,
 )
-from shoal.cli.cluster.nodes import mesh_topology, wait_while
+from shoal.cli.cluster.nodes import inspect_node, mesh_topology, wait_while
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
@@ -42,6 +42,7 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 from shoal.model.spec.cluster import RemoteManagers
 from shoal.model.validate.mesh import canonical_options, is_in_mesh, usable_addresses
 
@@ -118,6 +119,8 @@ async def _repair(
             peer = with_endpoints(
                 await _find_peer(host, known), endpoints[host.name], host.address
             )
+            async with host.api() as client:
+                await _check_is_no_copy(cluster, await swarm_state(client), state)
             if state.has_quorum:
                 return peer
             own = (await read_facts(host)).addresses
@@ -186,6 +189,18 @@ async def _find_peer(host: RemoteHost, topology: MeshTopology) -> MeshPeer:
             "it is not a node of this cluster.\n  To make it one, run `shoal node add`."
         )
     return peer
+
+
+async def _check_is_no_copy(cluster: Client, host: SwarmState, manager: SwarmState) -> None:
+    """A refused copy gets the node's endpoint and saved address only if the original is off."""
+    if not host.error.startswith((IS_COPY, MAY_BE_COPY)):
+        return
+    if not manager.has_quorum or not (await inspect_node(cluster, host.node_id)).is_down:
+        raise FailedPrecondition(
+            "it is a copy of a node that is not known to be down.\n  To make it a node of its"
+            " own, run `shoal node add`. To let it replace the original, turn that off, and"
+            " repair it once `shoal node ls` shows the node as down."
+        )
 
 
 async def _store_endpoints(cluster: Client, peers: Iterable[MeshPeer]) -> None:

@@ -1,4 +1,4 @@
-"""`shoal node add` tells a node from a host with a copy of its disk."""
+"""`shoal node add` and `repair` tell a node from a host with a copy of its disk."""
 
 from contextlib import aclosing
 from pathlib import Path
@@ -7,9 +7,11 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.host_info import ClusterIdentity, SwarmState
 from shoal.cli.cluster import enrollment
 from shoal.cli.cluster.nodes import inspect_node
 from shoal.cli.cluster.progress import open_progress
+from shoal.cli.node import repair
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import ClusterError
 from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
@@ -49,3 +51,15 @@ async def test_copy_joins_anew_and_an_undecided_host_is_refused(
             if error:
                 with pytest.raises(ClusterError, match="copy"):  # and saves no address
                     await adding.finish(cluster, "id", recruit)
+
+
+async def test_repair_refuses_the_copy_of_a_running_node(tmp_path: Path) -> None:
+    manager = SwarmState(control_available=True, cluster=ClusterIdentity(id="c"))
+    async with (
+        manager_api(tmp_path),
+        aclosing(Client("manager", str(tmp_path / "manager.sock"))) as cluster,
+    ):
+        host = SwarmState(node_id=(await inspect_node(cluster, "w1")).id)
+        await repair._check_is_no_copy(cluster, host, manager)
+        with pytest.raises(ClusterError, match="shoal node add"):
+            await repair._check_is_no_copy(cluster, replace(host, error=IS_COPY), manager)
