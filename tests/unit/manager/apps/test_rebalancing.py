@@ -85,11 +85,11 @@ async def test_nothing_moves_while_another_service_rolls_out(shop: AppCluster) -
 async def test_single_replica_with_ports_returns_after_a_shutdown(shop: AppCluster) -> None:
     await deploy(shop, app(web=service(ports=PORTS), db=service(volume("data"))))
     (home,) = hosts(shop, "web")
-    name = NodeShutdown.id_for(node_named(shop, home).id)
-    await shop.manager.write(Create(NodeShutdown(id=name, boot_id="first")))
-    await set_availability(shop, home, "drain")
+    node = node_named(shop, home).id
+    shutdown = NodeShutdown(id=NodeShutdown.id_for(node), boot_id="old", is_requested=True)
+    await shop.manager.write(Create(shutdown))
+    await asyncio.sleep(30)
     assert home not in hosts(shop, "web")
     await shop.manager.write(*map(Delete, shop.memory.all_keyed(NodeShutdown)))
-    await set_availability(shop, home, "active")
-    await asyncio.sleep(30)
+    await asyncio.sleep(60)
     assert hosts(shop, "web") == {home}

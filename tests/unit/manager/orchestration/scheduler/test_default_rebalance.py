@@ -11,7 +11,7 @@ from manager.monitoring.problems.facts import Facts
 from shoal.model.container import Mount
 from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.shoal_labels import PIN_VOLUMES, REBALANCE
-from shoal.model.shutdowns import NodeShutdown
+from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import UpdateConfig
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import ENDED_BY_SHUTDOWN
@@ -50,16 +50,22 @@ class Shop(World):
     def as_deployed_earlier(self) -> None:
         self.drop(RebalancedServices.id_for("shop"))
 
+    def announce_reboot(self, node) -> None:
+        self.report_boot(node, "old")
+        name = NodeShutdown.id_for(node)
+        self.put(NodeShutdown(id=name, created_at=self.now, boot_id="old", is_requested=True))
+
+    def report_boot(self, node, boot_id) -> None:
+        self.put(
+            NodeMachine(id=NodeMachine.id_for(node), report=MachineReport(boot_id=boot_id))
+        )
+
     def shut_down(self, node) -> None:
-        self.put(NodeShutdown(id=NodeShutdown.id_for(node), created_at=self.now, boot_id="b"))
-        self.put(make_node(node, availability="pause"))
-        for task in self.running("s1"):
-            if task.node_id == node:
-                self.put(replace(task, moves="its node shuts down"))
+        self.announce_reboot(node)
         self.run(10)
 
     def boot(self, node) -> None:
-        self.drop(NodeShutdown.id_for(node))
+        self.report_boot(node, "new")
         self.join(node)
 
     def run(self, seconds) -> int:
@@ -186,7 +192,7 @@ def test_task_returns_to_a_node_on_which_one_ended_with_the_host() -> None:
 def test_nothing_moves_to_a_node_that_is_shutting_down() -> None:
     shop = Shop("n1")
     shop.join("n2")
-    shop.put(NodeShutdown(id=NodeShutdown.id_for("n2"), boot_id="b"))
+    shop.announce_reboot("n2")
     tasks = shop.running("s1")
     shop.settle()
     assert shop.running("s1") == tasks
@@ -230,7 +236,7 @@ def test_move_is_called_off_if_its_target_begins_to_shut_down() -> None:
     shop.wait(31)
     shop.decide()
     assert any(task.moves for task in shop.running("s1"))
-    shop.put(NodeShutdown(id=NodeShutdown.id_for("n2"), boot_id="b"))
+    shop.announce_reboot("n2")
     shop.settle()
     assert {task.id for task in shop.running("s1")} == {task.id for task in tasks}
 
