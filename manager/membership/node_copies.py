@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from manager.membership.port_probe import Probe
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from manager.view import View, has_mesh, incarnation_of
+from manager.view import has_mesh, incarnation_of
 from shoal.common.clock import Clock
 from shoal.model.changes import Group, Update
 from shoal.model.mesh import DEFAULT_MESH_PORT
@@ -21,13 +21,6 @@ from shoal.model.node_identity import Claim, Machine, NodeHolder
 PROBE_SECONDS = 5.0
 MOST_MISSES = 3
 UNSEEN_FOR = timedelta(days=1)
-
-
-def present_copies(view: View, record: NodeHolder) -> list[Claim]:
-    """Return a node's copies that may still be running, each with its last boot."""
-    claims = record.claims if record.incarnation == incarnation_of(view) else ()
-    last = {(c.machine.hostname, c.machine.addresses): c for c in claims if c.is_copy}
-    return [claim for claim in last.values() if not claim.is_gone]
 
 
 class NodeCopies:
@@ -62,8 +55,9 @@ class NodeCopies:
         return PROBE_SECONDS
 
     def _copies(self) -> Iterator[tuple[NodeHolder, Claim]]:
+        incarnation = incarnation_of(self._memory)
         for record in self._memory.all_keyed(NodeHolder):
-            yield from ((record, claim) for claim in present_copies(self._memory, record))
+            yield from ((record, claim) for claim in record.present_copies(incarnation))
 
     async def _checked(self, record: NodeHolder, claim: Claim) -> Claim:
         machine = claim.machine

@@ -68,3 +68,9 @@ class NodeHolder(KeyedObject, frozen=True, kw_only=True, gc=False):
     former: Machine | None = None
     taken_at: datetime | None = None
     was_copy: bool = False
+
+    def present_copies(self, incarnation: int) -> list[Claim]:
+        """Return the copies that may still be running, each with its last boot."""
+        claims = self.claims if self.incarnation == incarnation else ()
+        last = {(c.machine.hostname, c.machine.addresses): c for c in claims if c.is_copy}
+        return [claim for claim in last.values() if not claim.is_gone]

@@ -3,9 +3,8 @@
 from collections.abc import Iterator
 from shlex import quote
 
-from manager.membership.node_copies import present_copies
 from manager.monitoring.problems.wording import listed, sentences
-from manager.view import View
+from manager.view import View, incarnation_of
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.node_identity import NodeHolder
 
@@ -13,7 +12,7 @@ from shoal.model.node_identity import NodeHolder
 def copied_nodes(view: View) -> Iterator[Problem]:
     """Yield a problem for each node of which the managers have refused a copy."""
     for record in view.all_keyed(NodeHolder):
-        if not (copies := present_copies(view, record)):
+        if not (copies := record.present_copies(incarnation_of(view))):
             continue
         node, holder = record.id.partition("/")[2], record.machine
         name = holder.hostname or node
