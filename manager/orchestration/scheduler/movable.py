@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from functools import partial
 
 from manager.member_groups import group_of
-from manager.orchestration.orchestrator.slots import creation_order
 from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.filters import Filter, demand_of
 from manager.orchestration.scheduler.move_targets import is_own_failure
@@ -72,11 +71,15 @@ def is_being_released(view: View, service: Service) -> bool:
     return service.update is not None or (rollout is not None and rollout.is_running)
 
 
+def oldest_first(view: View, service: Service) -> list[Task]:
+    return sorted(view.tasks_of_service(service.id), key=lambda t: (t.created_at, t.id))
+
+
 def failed_nodes(view: View, service: Service) -> set[NodeID]:
     """Return the nodes on which this version's last task has failed, or a moved one."""
     last = {
         task.node_id: task
-        for task in sorted(view.tasks_of_service(service.id), key=creation_order)
+        for task in oldest_first(view, service)
         if task.node_id is not None and task.spec_version == service.spec_version
     }
     failed = {node for node, task in last.items() if is_own_failure(task)}

@@ -14,13 +14,13 @@ from datetime import datetime, timedelta
 import msgspec
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.slots import creation_order, name_of
 from manager.orchestration.scheduler.movable import (
     failed_nodes,
     is_being_released,
     may_move,
     moves_unnoticed,
     nodes_with_room,
+    oldest_first,
     takes_part,
 )
 from manager.orchestration.scheduler.move_targets import has_failed, only_on
@@ -65,7 +65,7 @@ class _ServiceMoves:
         self._record = stored or TaskMoves(id=TaskMoves.id_for(service.id), created_at=now)
         if self._record.spec_version != service.spec_version:
             self._record = replace(self._record, failed={}, spec_version=service.spec_version)
-        self._history = sorted(view.tasks_of_service(service.id), key=creation_order)
+        self._history = oldest_first(view, service)
         self._tasks = [task for task in self._history if task.wanted]
         self._counts = Counter(task.node_id for task in self._tasks if task.node_id)
         self._changes: list[Change] = []
@@ -189,7 +189,7 @@ class _ServiceMoves:
                 continue
             is_emptier = self._counts[origin] < self._counts[task.node_id]
             if is_emptier and self._place(task, [origin]):
-                why = f"node {name_of(stable[origin])} is back after its shutdown"
+                why = f"node {stable[origin].hostname or origin} is back after its shutdown"
                 self._mark(task, origin, why)
                 return True
         if stable.keys() == set(origins.values()):  # until then, a slot may still make room
@@ -214,8 +214,8 @@ class _ServiceMoves:
             return
         last = [task for task in tasks if task.node_id == source.id][-1]
         if target := self._place(last, [node for node in stable if node != source.id]):
-            why = f"another node has fewer tasks of the service than {name_of(source)}"
-            self._mark(last, target, why)
+            name = source.hostname or source.id
+            self._mark(last, target, f"another node has fewer tasks of the service than {name}")
 
     def _place(self, task: Task, nodes: Sequence[NodeID]) -> NodeID | None:
         """Return the node among these that the scheduler would give a replacement."""
