@@ -13,6 +13,7 @@ from shoal.model.api.tokens import TokenStatus
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ingress.api import IngressStatus
+from shoal.model.ingress.dns_records import answering_name
 
 _NAMED = 20
 
@@ -70,11 +71,19 @@ def _put_first(info: HostInfo, url: str, cluster: SavedCluster) -> None:
 
 
 async def _about_dns(client: Client) -> list[str]:
-    ingress = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    return about_dns(await client.get(INGRESS_STATUS.path(), IngressStatus))
+
+
+def about_dns(ingress: IngressStatus) -> list[str]:
+    """Say where visitors must be sent now. Records that Shoal manages need no change."""
     urls = (route.url.partition("://")[2] for route in ingress.routes)
-    if not (domains := sorted({url.partition("/")[0] for url in urls} - {""})):
+    served = {url.partition("/")[0] for url in urls} - {""}
+    domains = sorted(name for name in served if not answering_name(name, ingress.dns_names))
+    if not domains:
         return []
     hosts = [host for host in ingress.hosts if host.state != "down"]
     live = ", ".join(address for host in hosts for address in host.public_addresses)
-    target = live or "the addresses that `shoal ingress status` shows"
+    target = ingress.floating_ip or live or "the addresses that `shoal ingress status` shows"
+    if ingress.proxies and (ingress.proxies.trusted_proxies or ingress.proxies.proxy_protocol):
+        return [f"Point your load balancer, CDN or tunnel to {target}."]
     return [f"Point the DNS records of {first_names(domains, _NAMED)} to {target}."]

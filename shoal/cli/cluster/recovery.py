@@ -5,11 +5,11 @@ The managers keep the progress, so a repeated command continues, and replaces no
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 from shoal.cli.apps.display import Display
-from shoal.cli.backup.after_restore import about_tokens
+from shoal.cli.backup.after_restore import about_dns, about_tokens
 from shoal.cli.backup.replicated_volumes import carry_out
 from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client
@@ -23,9 +23,8 @@ from shoal.model.api.apps import Progress
 from shoal.model.api.replicated_volumes import ReplicateRequest
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus, app_command
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
-from shoal.model.formats.wording import first_names, utc_text
+from shoal.model.formats.wording import utc_text
 from shoal.model.ingress.api import IngressStatus
-from shoal.model.ingress.dns_records import answering_name
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.recreation import (
@@ -184,7 +183,7 @@ class Recovery:
         _print_list("Not working yet", obstacles)
         remarks = [
             *await self._about_later_apps(),
-            *_about_dns(await self._ingress()),
+            *about_dns(await self._ingress()),
             *await patiently(lambda: about_tokens(self._client)),
             *self._remarks,
             *status.remarks,
@@ -250,16 +249,6 @@ def _apps_of(status: RecreationStatus) -> set[str]:
         PROXY_SERVICE,
         FLOATING_SERVICE,
     }
-
-
-def _about_dns(ingress: IngressStatus) -> Iterator[str]:
-    urls = (route.url.partition("://")[2] for route in ingress.routes)
-    hosts = {url.partition("/")[0] for url in urls} - {""}
-    if not (domains := sorted(h for h in hosts if not answering_name(h, ingress.dns_names))):
-        return
-    addresses = [address for host in ingress.hosts for address in host.public_addresses]
-    target = ", ".join(addresses) or "the addresses that `shoal ingress status` shows"
-    yield f"Point the DNS records of {first_names(domains, 20)} to {target}."
 
 
 def _print_list(title: str, lines: Sequence[str]) -> None:

@@ -14,12 +14,14 @@ from shoal.model.api import docker_routes
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.units import go_duration
+from shoal.model.ingress.floating_ip import FLOATING_SERVICE
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.states import Availability
 
 POLL_SECONDS = 0.5
 _PENDING_SECONDS = 10.0
 """How long a task that an earlier drain has left pending may take to get a node."""
-_OF_SHOAL = "shoal-"
+_OF_SHOAL = (PROXY_SERVICE, FLOATING_SERVICE)
 """Shoal's global services stay while visitors need them: the ingress, and the floating IP."""
 _ALIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
 _WANTED = ("ready", "running", "complete")
@@ -141,7 +143,7 @@ class DrainWait:
 
     def _of_slot(self, slot: _Slot, tasks: Sequence[_Task], is_down: bool) -> Iterator[_Delay]:
         name = self._names[slot.service_id]
-        if not slot.number and name.startswith(_OF_SHOAL):
+        if not slot.number and name in _OF_SHOAL:
             return
         own = [t for t in tasks if t.node_id == self._node.id and t.status.state in _ALIVE]
         if any(task.desired_state in _WANTED for task in own) or (own and not is_down):
