@@ -31,6 +31,7 @@ from shoal.model.ingress.floating_ip import (
     FLOATING_SERVICE,
     INSTALL_COMMAND,
     PLAN_ID,
+    RESTORED,
     FloatingPlan,
     Role,
     address_of_task,
@@ -147,6 +148,9 @@ class KeepalivedController:
         plan = self._parts.plan()
         if plan is None or plan.address != self._address or plan.own is None:
             raise RuntimeFailure("no manager has sent the other nodes yet", retryable=True)
+        # A restore replaces the tasks that are newer than its backup; visitors still use those.
+        if plan.is_restored and not self._host.has_just_run(self._address):
+            raise RuntimeFailure(f"the floating IP is {RESTORED}", retryable=True)
         if self._is_other_running():
             raise RuntimeFailure("the previous keepalived is still stopping", retryable=True)
         await asyncio.to_thread(self._host.clean_up)

@@ -21,6 +21,8 @@ from shoal.common.host.keepalived import STATE_FILE, files_directory, find_keepa
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.ingress.floating_ip import FloatingPlan, FloatingReport, Role
 
+_RECENT_SECONDS = 60.0
+
 
 class State(msgspec.Struct, frozen=True, kw_only=True):
     """What a restarted agent continues with. The times are monotonic."""
@@ -41,6 +43,7 @@ class FloatingHost:
     def __init__(self, run: Path, prefix: str) -> None:
         self.directory = files_directory(run)
         self.names = KernelNames(prefix)
+        self._ended = "", 0.0
 
     def load(self) -> State | None:
         try:
@@ -61,6 +64,12 @@ class FloatingHost:
         replace_file(file, content.encode(), 0o644, sync="none")
         return True
 
+    def has_just_run(self, address: str) -> bool:
+        """Whether a keepalived for the address runs on this host, or did a moment ago."""
+        if (state := self.load()) is not None:
+            return state.plan.address == address
+        return self._ended[0] == address and monotonic() - self._ended[1] < _RECENT_SECONDS
+
     def withdraw(self) -> None:
         """Take a running keepalived out of the election, until a `Keeper` follows it again."""
         if (state := self.load()) is not None:
@@ -70,7 +79,8 @@ class FloatingHost:
     def clean_up(self) -> None:
         """Remove the address, the rules and the state of a keepalived that has ended."""
         remove_floating_ips()
-        if (self.directory / STATE_FILE).exists():
+        if (state := self.load()) is not None:
+            self._ended = state.plan.address, monotonic()
             handover.apply(handover.removal(self.names))
             (self.directory / STATE_FILE).unlink()
 

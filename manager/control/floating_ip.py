@@ -10,7 +10,12 @@ from manager.control.services import new_service
 from manager.control.store_writer import StoreWriter
 from manager.ingress.floating_ip.refusals import check_cluster, check_reports
 from manager.ingress.floating_ip.reports import ask_nodes, await_release, nodes_to_ask
-from manager.ingress.floating_ip.service import address_of, keepalived_service, keepalived_spec
+from manager.ingress.floating_ip.service import (
+    address_of,
+    is_restored,
+    keepalived_service,
+    keepalived_spec,
+)
 from manager.ingress.floating_ip.status import obstacle
 from manager.ingress.traefik_service import has_node_label, is_chosen
 from manager.store.commit import Commit
@@ -74,10 +79,10 @@ class FloatingIPSwitch:
             changes: tuple[Change, ...] = ()
             if known is None and address:
                 changes = (Create(FloatingIP(id=FloatingIP.id_for(SETTINGS), address=address)),)
-            elif known is not None and known.address != address:
-                changes = (
-                    Update(replace(known, address=address)) if address else Delete(known),
-                )
+            elif known is not None and not address:
+                changes = (Delete(known),)
+            elif known is not None and (known.address != address or known.is_restored):
+                changes = (Update(replace(known, address=address, is_restored=False)),)
             return Group(changes, "floating IP changed"), floating_ip_of(self._view)
 
         if previous := await self._writer.write(decide):
@@ -114,6 +119,8 @@ class FloatingService:
             await self._write([Delete(service)])
         if address != self._address:
             self._address, self._reports, self._due = address, {}, {}
+        if address is not None and is_restored(self._memory):
+            return None
         if address is not None:
             await self._survey(address)
         if floating_ip_of(self._memory) != address:

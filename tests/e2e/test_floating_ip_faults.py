@@ -3,6 +3,7 @@
 import os
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -161,3 +162,28 @@ def test_only_candidate_holds_the_address_until_the_ingress_is_off(lan: Lan) -> 
     assert "error" not in lan.cluster.docker("m1", "service", "logs", SERVICE, check=False)
     lan.cluster.docker("m1", "node", "update", "--label-add", "lan=true", spare)
     assert lan.settled() == holder
+
+
+def test_restore_keeps_running_keepalived_and_starts_no_other(
+    lan: Lan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SHOAL_BACKUP_PASSPHRASE", "a passphrase for this test")
+    lan.shoal("backup", "create", str(tmp_path / "backup"))
+    newer = other(lan, lan.settled())
+    before = lan.cluster.containers_on(newer, SERVICE)
+    os.kill(pid_of(lan.cluster, newer, SERVICE), signal.SIGKILL)
+    eventually(
+        lambda: lan.cluster.containers_on(newer, SERVICE), lambda now: now not in ({}, before)
+    )
+    assert lan.address in lan.shoal("restore", "--force", str(tmp_path / "backup"))
+    spare = other(lan, lan.settled())
+    assert "is paused after a restore" in problems(lan)
+    lan.cluster.sandbox("kill", spare)
+    lan.cluster.sandbox("start", spare)
+    eventually(
+        lambda: lan.cluster.docker("m1", "service", "ps", "--no-trunc", SERVICE),
+        lambda tasks: "paused after a restore" in tasks,
+    )
+    lan.shoal("ingress", "on")
+    lan.settled()
+    assert "paused" not in lan.shoal("ingress", "status")

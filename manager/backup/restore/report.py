@@ -11,6 +11,7 @@ from manager.view import View, has_mesh, is_returning
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
+from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.reboots import RebootSchedule
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.service_images import image_names
@@ -48,6 +49,9 @@ def notes(
             name_of(node)
             for node in view.nodes()
             if backup.node(node.id) is None and node.id != me
+        ),
+        "floating IP, whose keepalived starts on no further node until `shoal ingress on`": (
+            record.address for record in view.all_keyed(FloatingIP) if record.is_restored
         ),
         "still running, but cannot restart there until the node has the role or label": (
             f"{task.service_spec.name} on {name_of(node)} ({' '.join(waived)})"

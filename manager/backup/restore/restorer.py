@@ -31,6 +31,7 @@ from manager.backup.volumes.restore_plan import check_request
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
 from manager.ingress.dns.zones import pause_after_restore, restore_notes
+from manager.ingress.floating_ip.service import pause_floating_ip
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
 from manager.mesh.admission import initial_records
@@ -105,6 +106,7 @@ def steps(
         lambda view: anonymous_volumes.claim_missing(view, states, now),
         lambda view: volumes.record_marks(view, states, now),
         lambda view: volumes.correct_volume_reports(view, states),
+        pause_floating_ip,
         lambda view: node_records.end_past_drains(view, known),
         lambda view: (
             Update(replace(schedule, is_restored=True, updated_at=now))

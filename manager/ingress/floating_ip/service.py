@@ -1,12 +1,14 @@
 """The global service that runs keepalived, and the plan that its nodes get. Pure."""
 
+from collections.abc import Iterator
+
 import msgspec
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
 from manager.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload
-from shoal.model.changes import Event
+from shoal.model.changes import Change, Event, Update
 from shoal.model.container import Mount
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ids import NodeID
@@ -69,6 +71,16 @@ def keepalived_service(view: View) -> Service | None:
     return service if service is not None and address_of(service.spec) else None
 
 
+def is_restored(view: View) -> bool:
+    return any(record.is_restored for record in view.all_keyed(FloatingIP))
+
+
+def pause_floating_ip(view: View) -> Iterator[Change]:
+    """A step of a restore, which may be a drill beside the running cluster."""
+    for record in view.all_keyed(FloatingIP):
+        yield Update(replace(record, is_restored=True))
+
+
 def candidates(view: View, address: str) -> list[Node]:
     """Return the nodes that the leader has labelled as able to hold the address."""
     return [
@@ -107,6 +119,7 @@ def floating_plan(view: View, node: NodeID) -> FloatingPlan:
         ),
         own=own,
         is_leaving=is_leaving,
+        is_restored=is_restored(view),
         # Its routing mesh forwards to the Traefik of a node outside the LAN.
         may_keep=own is not None
         and not (is_replaced or is_leaving)

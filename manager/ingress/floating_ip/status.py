@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Interface
 
 from manager.capabilities import has_capability
-from manager.ingress.floating_ip.service import address_of
+from manager.ingress.floating_ip.service import address_of, is_restored
 from manager.ingress.traefik_service import is_chosen
 from manager.orchestration.orchestrator.slots import creation_order, name_of
 from manager.serving import is_down
@@ -13,6 +13,7 @@ from shoal.model.capabilities import Capability
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import (
     INSTALL_COMMAND,
+    RESTORED,
     FloatingIP,
     FloatingIPStatus,
     FloatingNode,
@@ -28,14 +29,22 @@ def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> Flo
     if (record := view.keyed(FloatingIP, SETTINGS)) is None:
         return FloatingIPStatus()
     if floating_ip_of(view) is None:
-        return FloatingIPStatus(address=record.address, is_paused=awaits_take_over(view))
+        return FloatingIPStatus(
+            address=record.address,
+            is_paused=awaits_take_over(view),
+            is_restored=record.is_restored,
+        )
     nodes = tuple(
         _node(view, node, record.address, reports.get(node.id))
         for node in sorted(view.nodes(), key=name_of)
     )
     holders = tuple(node.name for node in nodes if node.role == Role.HOLDER)
     return FloatingIPStatus(
-        address=record.address, is_active=True, holders=holders, nodes=nodes
+        address=record.address,
+        is_active=True,
+        is_restored=record.is_restored,
+        holders=holders,
+        nodes=nodes,
     )
 
 
@@ -89,6 +98,8 @@ def reserved_part(address: str, report: FloatingReport) -> str:
 
 
 def _why_no_task(view: View, node: Node) -> str:
+    if is_restored(view):
+        return RESTORED
     if node.spec.availability != Availability.ACTIVE:
         return f"its availability is {node.spec.availability}"
     tasks = (task for task in view.tasks_of_node(node.id) if address_of(task.service_spec))

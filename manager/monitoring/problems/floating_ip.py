@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
 
+from msgspec.structs import replace
+
 from manager.ingress.floating_ip.service import keepalived_service
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
@@ -31,7 +33,17 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
     settled = [node for node in status.nodes if node.seconds >= SETTLE_SECONDS]
     holders = [node for node in settled if node.role == Role.HOLDER]
     waiting = [node for node in settled if node.role == Role.WAITING]
-    if len(holders) > 1:
+    if status.is_restored:
+        resume = Action(label="Resume, if the old cluster is gone", command="shoal ingress on")
+        paused = _problem(
+            Severity.WARNING if status.holders else Severity.ERROR,
+            f"The floating IP {status.address} is paused after a restore",
+            (),
+            "The old cluster may still use it, so keepalived starts on no further node",
+            f"It is held by {listed(status.holders) if status.holders else 'no node'}",
+        )
+        yield replace(paused, actions=(resume, *_ACTIONS[:1]))
+    elif len(holders) > 1:
         yield _problem(
             Severity.ERROR,
             f"{_names(holders)} each hold the floating IP {status.address}",

@@ -84,10 +84,11 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     if file := given.get("acme_ca"):
         given["acme_ca"] = read_pem_files([file])
     before = await client.get(INGRESS_STATUS.path(), IngressStatus)
-    if address := getattr(arguments, "floating_ip", None):
-        label = given.get("node_label", before.spec.node_label)
-        await floating_ip.check_floating_ip(client, address, label)
-    elif address is not None:
+    label = given.get("node_label", before.spec.node_label)
+    address = await floating_ip.address_to_set(
+        client, vars(arguments).get("floating_ip"), label
+    )
+    if address == "":
         await floating_ip.set_floating_ip(client, "")
     cluster = RemoteCluster(client)
     spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)

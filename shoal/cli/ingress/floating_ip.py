@@ -6,9 +6,10 @@ from shoal.cli.client.api import Client
 from shoal.cli.tables import print_table
 from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import FLOATING_IP_REMOVE, FLOATING_IP_SET, FLOATING_IP_STATUS
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.ingress.floating_ip import (
     REMOVE_COMMAND,
+    RESTORED,
     FloatingIPRequest,
     FloatingIPStatus,
     Role,
@@ -26,7 +27,24 @@ async def floating_status(client: Client) -> FloatingIPStatus:
         return FloatingIPStatus()
 
 
-async def check_floating_ip(client: Client, address: str, node_label: str) -> None:
+async def address_to_set(client: Client, given: str | None, node_label: str) -> str | None:
+    """Return the checked value of `--floating-ip`; without one, an address to resume."""
+    if given is not None:
+        if given:
+            await _check(client, given, node_label)
+        return given
+    if not (status := await floating_status(client)).is_restored:
+        return None
+    try:
+        await _check(client, status.address, node_label)
+    except ClusterError as error:
+        raise FailedPrecondition(
+            f"the floating IP stays paused: {error}. To do without it: `{REMOVE_COMMAND}`"
+        ) from error
+    return status.address
+
+
+async def _check(client: Client, address: str, node_label: str) -> None:
     """Raise if the cluster would refuse the address."""
     check_floating_address(address)
     request = FloatingIPRequest(address=address, node_label=node_label)
@@ -89,3 +107,5 @@ def print_floating_ip(status: FloatingIPStatus) -> None:
         print(f"\n{subject} is held by {' and '.join(status.holders) or nobody}.\n")
         rows = [(n.name, "-" if n.role == Role.NONE else n.role, n.note) for n in status.nodes]
         print_table(("NODE", "FLOATING IP", "NOTE"), rows)
+        if status.is_restored:
+            print(f"\nIt is {RESTORED}: keepalived starts on no further node.")

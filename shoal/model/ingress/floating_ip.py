@@ -21,6 +21,7 @@ FLOATING_LABELS = (ADDRESS_LABEL, LAN_LABEL)
 PLAN_ID = "floating-ip/plan"
 INSTALL_COMMAND = "sudo apt-get install --no-install-recommends keepalived"
 REMOVE_COMMAND = "shoal ingress on --floating-ip ''"
+RESTORED = "paused after a restore until `shoal ingress on`"
 SETTLE_SECONDS = 10.0
 """How long no holder, or two of them, are part of a move rather than a problem."""
 
@@ -29,11 +30,15 @@ class FloatingIP(KeyedObject, frozen=True, kw_only=True, gc=False):
     """The address of `shoal ingress on --floating-ip`; kept while the ingress is off.
 
     A singleton, under the key `shoal.model.ingress.settings.SETTINGS`.
+
+    Attributes:
+        is_restored: `shoal restore` has paused it, since the old cluster may still run.
     """
 
     table = "floating-ip"
 
     address: str
+    is_restored: bool = False
 
 
 class Candidate(msgspec.Struct, frozen=True):
@@ -51,6 +56,7 @@ class FloatingPlan(msgspec.Struct, frozen=True, kw_only=True):
         candidates: in the same order for all nodes; the first is the first choice.
         own: this node's index in them; None if it is no candidate any more.
         is_leaving: the node is shutting down.
+        is_restored: only a keepalived that replaces one of this host may start.
         may_keep: a stopping task goes on until another node has taken the address.
     """
 
@@ -58,6 +64,7 @@ class FloatingPlan(msgspec.Struct, frozen=True, kw_only=True):
     candidates: tuple[Candidate, ...] = ()
     own: int | None = None
     is_leaving: bool = False
+    is_restored: bool = False
     may_keep: bool = False
 
 
@@ -124,12 +131,14 @@ class FloatingIPStatus(FullJSON, frozen=True, kw_only=True):
     Attributes:
         address: empty if none is set.
         is_active: false while the ingress is off, or `is_paused` until a take-over.
+        is_restored: no further keepalived starts until `shoal ingress on`.
         holders: names of nodes; exactly one, unless something is wrong.
     """
 
     address: str = ""
     is_active: bool = False
     is_paused: bool = False
+    is_restored: bool = False
     holders: tuple[str, ...] = ()
     nodes: tuple[FloatingNode, ...] = ()
 

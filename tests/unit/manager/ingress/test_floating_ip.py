@@ -17,6 +17,7 @@ from manager.ingress.floating_ip.service import (
     floating_plan,
     keepalived_service,
     keepalived_spec,
+    pause_floating_ip,
 )
 from manager.ingress.floating_ip.status import floating_status
 from manager.ingress.status import ingress_status
@@ -156,6 +157,18 @@ def test_advice_and_checks_name_the_floating_ip_instead_of_the_nodes() -> None:
     for found in (set(), {A.addr}, {"192.0.2.1"}):
         assert ADDRESS in dns_check("a.test", found, [A.addr], floating_ip=ADDRESS).message
     assert (floating_ips_at(view, A), floating_ips_at(view, B)) == ((ADDRESS,), ())
+
+
+def test_restore_pauses_the_address_but_keeps_its_service() -> None:
+    view = tables(RECORD, PROXY, KEEPALIVED, A)
+    for change in list(pause_floating_ip(view)):
+        view.put(change.object)
+    plan = floating_plan(view, A.id)
+    assert (plan.address, plan.is_restored) == (ADDRESS, True)
+    facts = Facts(now=at(600), floating_ip=floating_status(view, {A.id: FITS}))
+    (problem,) = floating_ip_problems(view, facts)
+    assert "paused after a restore" in problem.title
+    assert problem.actions[0].command == "shoal ingress on"
 
 
 def report(role: Role, seconds: float = 60, **more: Any) -> FloatingReport:
