@@ -3,6 +3,7 @@
 from functools import partial
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.access.app_views import visible_ingress
 from manager.agents import agent_http
@@ -10,6 +11,7 @@ from manager.api.backend import Backend
 from manager.ingress.floating_ip.reports import await_release
 from manager.ingress.status import ingress_status
 from manager.view import floating_ip_of
+from shoal.common.deploy_checks.dns_advice import advice_for_new_domain
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -25,7 +27,8 @@ class IngressHandlers:
     @handles(shoal_routes.INGRESS_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         view = (await self._backend.read(call)).memory
-        return call.json(visible_ingress(view, ingress_status(view)))
+        status = visible_ingress(view, ingress_status(view))
+        return call.json(replace(status, advice=advice_for_new_domain(status)))
 
     @handles(shoal_routes.INGRESS_ENABLE)
     async def turn_on(self, call: Call) -> web.StreamResponse:

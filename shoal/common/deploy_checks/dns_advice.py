@@ -27,7 +27,7 @@ async def await_address_checks(cluster: Cluster, status: IngressStatus) -> Ingre
 
 def dns_advice(status: IngressStatus) -> Iterator[str]:
     """Yield the sentences that tell a user which DNS records to create."""
-    if status.proxies and (status.proxies.trusted_proxies or status.proxies.proxy_protocol):
+    if _is_behind_proxy(status):
         yield "Point your domains to your load balancer, CDN or tunnel."
         return
     if status.floating_ip:
@@ -64,6 +64,22 @@ def advice_for_domains(status: IngressStatus, domains: Collection[str]) -> Itera
         yield f"Shoal manages the DNS records of {names}: see `shoal dns ls`.{rest}"
     if others or not managed:
         yield from dns_advice(status)
+
+
+def advice_for_new_domain(status: IngressStatus) -> str:
+    """Return the advice for a domain that is not named yet; "" if there is none."""
+    if not status.hosts and not _is_behind_proxy(status):
+        return ""
+    advice = " ".join(dns_advice(status))
+    if not status.dns_names:
+        return advice
+    names = first_names(sorted(status.dns_names), _MAX_NAMED)
+    return f"Shoal manages the DNS records of {names}. For any other domain: {advice}"
+
+
+def _is_behind_proxy(status: IngressStatus) -> bool:
+    proxies = status.proxies
+    return proxies is not None and bool(proxies.trusted_proxies or proxies.proxy_protocol)
 
 
 def _records(kind: str, addresses: list[str]) -> str:

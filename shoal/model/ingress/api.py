@@ -96,6 +96,7 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
         pinned_image: the image that this manager's version pins; empty if the settings name
             another source.
         proxies: None from a manager before 0.4.
+        advice: which DNS records a new domain needs.
     """
 
     on: bool
@@ -110,3 +111,4 @@ class IngressStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_nam
     image: str = ""
     pinned_image: str = ""
     proxies: ProxyStatus | None = None
+    advice: str = ""

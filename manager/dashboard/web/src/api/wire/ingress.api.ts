@@ -13,6 +13,7 @@ export interface IngressStatus {
   Image: string;
   PinnedImage: string;
   Proxies: ProxyStatus | null;
+  Advice: string;
 }
 
 export interface IngressSpec {
