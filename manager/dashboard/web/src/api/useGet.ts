@@ -1,10 +1,12 @@
 import { useEffect, useRef, useState } from "preact/hooks";
-import { get, sleep } from "@/api/client";
+import { ApiError, get, sleep } from "@/api/client";
 import { messageOf } from "@/format";
 
 export interface Fetched<T> {
   data?: T;
   error?: string;
+  /** The response was 404, as from an older manager for a new route. */
+  isMissing?: boolean;
   reload: () => void;
 }
 
@@ -20,14 +22,15 @@ async function untilShown(signal: AbortSignal): Promise<void> {
 
 /** Fetches a route, and refetches when `revision` changes. The old data stays until the new arrives. */
 export function useGet<T>(route: string | null, revision?: unknown): Fetched<T> {
-  const [answer, setAnswer] = useState<{ route?: string; data?: T; error?: string }>({});
+  const [answer, setAnswer] = useState<{ route?: string } & Omit<Fetched<T>, "reload">>({});
   const reload = useReading(route, revision, () => async (signal) => {
     if (route === null) return;
     try {
       setAnswer({ route, data: await get<T>(route, signal) });
     } catch (error) {
+      const isMissing = error instanceof ApiError && error.status === 404;
       if (!signal.aborted)
-        setAnswer((old) => ({ ...(old.route === route && old), route, error: messageOf(error) }));
+        setAnswer((old) => ({ ...(old.route === route && old), route, error: messageOf(error), isMissing }));
     }
   });
   return { ...(answer.route === route && answer), reload };

@@ -3,12 +3,14 @@ import type { ComponentChildren } from "preact";
 import { path, post } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
-import { type Fetched, usePolled } from "@/api/useGet";
+import { type Fetched, useGet, usePolled } from "@/api/useGet";
 import type { CertificateStatus, DnsCheck, DomainList, DomainStatus } from "@/api/wire/api.domains";
+import type { IngressStatus } from "@/api/wire/ingress.api";
 import { sentence } from "@/format";
-import { ActionButton, Ago, Badge, Field, Notice, type Tone } from "@/ui";
+import { ActionButton, Ago, Badge, Field, Notice, type Tone, withCode } from "@/ui";
 import { Endpoints } from "@/views/services/ServiceTable";
 
+export const INGRESS = "/shoal/v1/ingress";
 const RECHECK_MS = 10_000;
 const DNS_STATES: Record<DnsCheck["State"], [Tone, string]> = {
   ok: ["good", "points here"],
@@ -89,7 +91,7 @@ export function DomainRow({ domain, action }: { domain: DomainStatus; action: Co
       <dl class="checks">
         <dt>DNS</dt>
         <dd>
-          <Badge tone={tone}>{state}</Badge> {sentence(DNS.Message) || DNS.Addresses.join(", ")}
+          <Badge tone={tone}>{state}</Badge> {withCode(sentence(DNS.Message) || DNS.Addresses.join(", "))}
         </dd>
         <dt>Certificate</dt>
         <dd>
@@ -116,9 +118,10 @@ export function DomainField({
   hint?: string;
   required?: boolean;
 }) {
+  const advice = useGet<IngressStatus>(INGRESS).data?.Advice;
   const records = list?.Addresses.length ? `Point its DNS records to ${list.Addresses.join(", ")}.` : hint;
   return (
-    <Field label="Domain" hint={records}>
+    <Field label="Domain" hint={advice ? withCode(advice) : records}>
       <input
         name="Domain"
         placeholder="app.example.com"

@@ -1,4 +1,4 @@
-// The ingress, the certificates of all domains, and the dashboard's own domain.
+// The certificates of all domains, the dashboard's own domain, and how visitors reach the ingress.
 import { call, path, post, remove } from "@/api/client";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
@@ -20,18 +20,21 @@ import {
   Page,
   Table,
   textOf,
+  withCode,
 } from "@/ui";
+import { DnsRecords } from "./DnsRecords";
 import {
   CertificateState,
   certificateDetail,
   DomainField,
   DomainRow,
   EmailField,
+  INGRESS,
   RetryCertificate,
   useDomains,
 } from "./DomainRows";
+import { FloatingIP } from "./FloatingIP";
 
-const INGRESS = "/shoal/v1/ingress";
 const CERTIFICATES = "/shoal/v1/ingress/certificates";
 const OWN_DOMAIN = "/shoal/v1/dashboard/domain";
 
@@ -41,6 +44,8 @@ export default function Domains() {
       <Certificates />
       {hasRole("admin") && <DashboardDomain />}
       <Ingress />
+      <FloatingIP />
+      <DnsRecords />
     </Page>
   );
 }
@@ -168,13 +173,15 @@ function DashboardDomain() {
   );
 }
 
+const listed = (texts: string[] = []) => texts.length > 0 && <code>{texts.join(", ")}</code>;
+
 function Ingress() {
   const { revisions, services } = useLive();
   const proxy = services.find(({ Name }) => Name === "shoal-ingress");
   const status = useGet<IngressStatus>(INGRESS, [revisions?.Objects, proxy?.Running, proxy?.State].join());
   return (
     <Loaded from={status}>
-      {({ On, Spec, Hosts, Problems }) => {
+      {({ On, Spec, Hosts, Problems, Proxies, Advice }) => {
         const save = (fields: FormData) => {
           const changed = [...fields.keys()].map((name) => [name, textOf(fields, name)]);
           return post(INGRESS, { ...Spec, ...Object.fromEntries(changed) }).then(status.reload);
@@ -199,9 +206,21 @@ function Ingress() {
                 "Certificates from":
                   Spec.AcmeDirectory || (Spec.Email ? "Let's Encrypt" : "The cluster's own CA"),
                 Email: Spec.Email,
-                "IP addresses for DNS records": addresses.length > 0 && <code>{addresses.join(", ")}</code>,
+                "IP addresses of the nodes": listed(addresses),
+                "Trusted proxies": listed(Proxies?.TrustedProxies),
+                "PROXY protocol from": listed(Proxies?.ProxyProtocol),
               }}
             />
+            {Advice && <p>{withCode(Advice)}</p>}
+            {Proxies && !Proxies.TrustedProxies.length && !Proxies.ProxyProtocol.length && (
+              <p class="muted">
+                No proxy is trusted. Behind an HTTP proxy or a CDN:{" "}
+                <code>shoal ingress on --trusted-proxy CIDR</code>
+              </p>
+            )}
+            {Proxies?.Warnings.map((text) => (
+              <Notice tone="warn">{sentence(text)}</Notice>
+            ))}
             {Hosts.filter(({ State }) => ["failed", "starting"].includes(State)).map(
               ({ Name, State, Message }) => (
                 <Notice tone={State === "failed" ? "bad" : "busy"}>

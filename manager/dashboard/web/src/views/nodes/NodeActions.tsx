@@ -4,6 +4,8 @@ import type { NodeRow } from "@/api/wire/api.live_state";
 import { link, navigate } from "@/router";
 import { ActionButton, Field } from "@/ui";
 import { Forecast } from "./Forecast";
+import { isAway } from "./NodeState";
+import { RebootButton } from "./RebootButton";
 
 export function NodeActions({ node }: { node: NodeRow }) {
   const { ID, Name, State, Availability } = node;
@@ -40,7 +42,8 @@ export function NodeActions({ node }: { node: NodeRow }) {
           done={`Draining ${Name}`}
         />
       )}
-      {State !== "ready" && (
+      <RebootButton node={node} hidden={State !== "ready" || isAway(node)} />
+      {State !== "ready" && node.Reboot !== "rebooting" && (
         <ActionButton
           label="Remove"
           title={`Remove ${Name}`}

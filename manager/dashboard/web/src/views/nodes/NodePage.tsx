@@ -11,8 +11,9 @@ import { CpuUsed } from "./CpuUsed";
 import { Forecast } from "./Forecast";
 import { MeshPaths } from "./MeshPaths";
 import { NodeActions, NodeSettings, labelLines } from "./NodeActions";
-import { NodeState } from "./NodeState";
+import { ComingReboot, isAway, NodeState } from "./NodeState";
 import { PublicAddresses } from "./PublicAddresses";
+import { Reboots } from "./Reboots";
 
 const Charts = lazy(() => import("@/views/observe/Charts"));
 const Logs = lazy(() => import("@/views/observe/Logs"));
@@ -24,8 +25,13 @@ export function NodePage({ node, tab }: { node: NodeRow; tab: string }) {
     <Page
       title={node.Name}
       parents={[["Nodes", link("hosts")]]}
-      status={<NodeState node={node} />}
-      subtitle={node.Message}
+      status={
+        <>
+          <NodeState node={node} />
+          <ComingReboot node={node} />
+        </>
+      }
+      subtitle={!isAway(node) && node.Message}
       actions={<NodeActions node={node} />}
     >
       <Tabs base={link("hosts", node.ID)} tabs={TABS} current={current} />
@@ -81,6 +87,7 @@ function Summary({ node }: { node: NodeRow }) {
               "Public IP address": cluster?.HasMesh && <PublicAddresses node={node} />,
               Platform: node.Platform,
               "Shoal version": node.Release,
+              "Needs a reboot": node.RebootNeeded,
               ID: <span class="mono">{node.ID}</span>,
               Labels: labels.length ? labels.map((line) => <div class="mono">{line}</div>) : "none",
             }}
@@ -88,6 +95,7 @@ function Summary({ node }: { node: NodeRow }) {
         </Card>
       </div>
       <ProblemList problems={problems.filter(({ Hosts }) => Hosts.includes(node.Name))} />
+      <Reboots nodeID={node.ID} />
       <MeshPaths nodeID={node.ID} />
       <TaskTable tasks={own} />
     </>

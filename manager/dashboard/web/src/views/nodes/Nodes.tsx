@@ -6,8 +6,9 @@ import { type Column, Empty, Meter, Page, Search, Table, useSearch } from "@/ui"
 import { AddNode } from "./AddNode";
 import { MeshPaths } from "./MeshPaths";
 import { NodePage } from "./NodePage";
-import { NodeState } from "./NodeState";
+import { ComingReboot, NodeState } from "./NodeState";
 import { PublicAddresses } from "./PublicAddresses";
+import { Reboots } from "./Reboots";
 
 export default function Nodes({ parts: [wanted, tab = ""] }: ViewProps) {
   const { nodes } = useLive();
@@ -56,6 +57,7 @@ function NodeList() {
       node.Role,
       node.State,
       node.Availability,
+      node.Reboot,
       ...Object.entries(node.Labels).flat(),
     ].join(" "),
   );
@@ -68,8 +70,13 @@ function NodeList() {
     },
     {
       title: "State",
-      cell: (node) => <NodeState node={node} />,
-      sort: (node) => node.State + node.Availability,
+      cell: (node) => (
+        <div class="row" title={node.RebootNeeded}>
+          <NodeState node={node} />
+          <ComingReboot node={node} />
+        </div>
+      ),
+      sort: (node) => node.State + node.Availability + node.Reboot,
     },
     { title: "Role", cell: role, sort: role },
     cluster?.HasMesh
@@ -99,6 +106,7 @@ function NodeList() {
         rowKey={(node) => node.ID}
         empty="No matching nodes."
       />
+      <Reboots />
       <MeshPaths />
     </Page>
   );

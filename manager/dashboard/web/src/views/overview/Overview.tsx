@@ -8,7 +8,7 @@ import { bytes, plural, sum } from "@/format";
 import { link } from "@/router";
 import { Card, Icon, Meter, type Tone } from "@/ui";
 import { CpuUsed } from "@/views/nodes/CpuUsed";
-import { NodeState } from "@/views/nodes/NodeState";
+import { isAway, NodeState } from "@/views/nodes/NodeState";
 import { ServiceTable } from "@/views/services/ServiceTable";
 import { serviceTone, worstFirst } from "@/views/services/states";
 import { AppTiles } from "./AppTiles";
@@ -148,6 +148,7 @@ function NodeTile({ node, isLeader }: { node: NodeRow; isLeader: boolean }) {
         </div>
         <small class="muted">
           {isLeader ? "leader" : node.Role} · {plural(node.Tasks, "task")}
+          {node.Reboot && !isAway(node) && ` · ${node.Reboot}`}
         </small>
       </div>
       <CpuUsed node={node} />

@@ -5,7 +5,7 @@ import { useLive } from "@/api/live";
 import { hasRole, type Role } from "@/api/session";
 import type { Action, Problem, Request } from "@/api/wire/api.live_state";
 import { link, nodeLink } from "@/router";
-import { Ago, Badge, Copy, Field, FormDialog, Notice, toast } from "@/ui";
+import { Ago, Badge, Copy, Field, FormDialog, Notice, toast, withCode } from "@/ui";
 import "./overview.css";
 
 const FIRST_PROBLEMS = 20;
@@ -48,7 +48,7 @@ function ProblemCard({ problem, onChoose }: { problem: Problem; onChoose: (choic
           <Ago time={Since} />
         </small>
       </header>
-      <p>{Reason}</p>
+      <p>{withCode(Reason)}</p>
       {Logs.length > 0 && (
         <figure aria-label="Last log lines">
           <pre tabIndex={more ? 0 : undefined}>{(more ? Logs : Logs.slice(-LAST_LINES)).join("\n")}</pre>
