@@ -8,10 +8,11 @@ from manager.ingress.dns.zones import RESUME_COMMAND
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.view import View, awaits_take_over
 from shoal.model.api.dns import NameState, NameStatus, ZoneStatus
-from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
+from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.shoal_routes import DNS_RESUME
 from shoal.model.ingress.dns_records import DnsZone
 
-_LIST = Action(label="Show the DNS records", command="shoal dns ls")
+_LIST = Action(label="Show the DNS records", command="shoal dns ls", link="/domains")
 
 
 def dns_problems(view: View) -> Iterator[Problem]:
@@ -33,6 +34,12 @@ def _paused(zone: DnsZone, status: ZoneStatus) -> Problem | None:
     cause = "An admin has paused them"
     if zone.is_restored:
         cause = "A restore has paused them, because the old cluster may still serve these names"
+    resume = Action(
+        label="Resume",
+        command=f"{RESUME_COMMAND} {zone.name}",
+        request=Request(path=DNS_RESUME.path(), body={"Zones": [zone.name]}),
+        confirm="If the old cluster runs, it loses its visitors." if zone.is_restored else "",
+    )
     return Problem(
         id=f"dns/{zone.name}",
         kind=ProblemKind.ROUTE,
@@ -40,7 +47,7 @@ def _paused(zone: DnsZone, status: ZoneStatus) -> Problem | None:
         title=f"The DNS records of {zone.name} do not follow the nodes",
         reason=sentences(cause, f"Out of date: {listed(wrong)}" if wrong else ""),
         since=zone.updated_at,
-        actions=(Action(label="Resume", command=f"{RESUME_COMMAND} {zone.name}"), _LIST),
+        actions=(resume, _LIST),
     )
 
 

@@ -99,7 +99,11 @@ def _overdue(view: View, now: datetime) -> Iterator[Problem]:
         since=since,
         hosts=tuple(names),
         actions=(
-            Action(label="Reboot one node at a time", command="shoal node reboot --needed"),
+            Action(
+                label="Reboot one node at a time",
+                command="shoal node reboot --needed",
+                link="/hosts?reboot=1",
+            ),
             Action(
                 label="Do that every week",
                 command="shoal node reboot --needed --schedule '0 4 * * SUN'",
