@@ -4,13 +4,12 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing
-from pathlib import Path
 
 import pytest
 from playwright.sync_api import Locator, expect
 
 from tests.e2e.cluster import Cluster
-from tests.e2e.dashboard.browser import DESKTOP, PHONE, Dashboard, shoal, sign_in_link
+from tests.e2e.dashboard.browser import DESKTOP, HOSTILE, PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.dashboard.screen import Screen
 from tests.knot import ZONE, Knot
 from tests.tools import tool
@@ -18,14 +17,23 @@ from tests.tools import tool
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 NEW_ROUTES = re.compile("/shoal/v1/(reboots|dns|ingress/floating-ip)$")
+USERS = {
+    "viewer": ("--role=viewer",),
+    "deployer": ("--role=deployer",),
+    "limited": ("--role=deployer", "--app=shop"),
+}
 
 
 @pytest.fixture(scope="module")
-def cluster(images: None) -> Iterator[Cluster]:
+def cluster(images: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """A cluster of its own, because a node reboots and stays off."""
     found = Cluster(f"b{os.getpid() % 100000}")
     try:
         found.up(1, 1)
+        for name, rights in USERS.items():
+            shoal(
+                found, "access", "add", name, *rights, f"--dir={tmp_path_factory.mktemp(name)}"
+            )
         yield found
     finally:
         found.sandbox("down")
@@ -43,7 +51,6 @@ def test_entry_and_reboots_are_shown_and_changed(
     dashboard: Dashboard,
     knot: Knot,
     open_dashboard: Callable[..., Dashboard],
-    tmp_path: Path,
 ) -> None:
     check_commands_of_unused_features(dashboard)
     address = f"{cluster.machine_address.rpartition('.')[0]}.250"
@@ -54,14 +61,10 @@ def test_entry_and_reboots_are_shown_and_changed(
     check_entry(cluster, dashboard, address)
     check_pause(cluster, dashboard)
     check_reboot(cluster, dashboard)
-    for name, *rights in (
-        ("viewer", "--role=viewer"),
-        ("deployer", "--role=deployer"),
-        ("limited", "--role=deployer", "--app=shop"),
-    ):
-        shoal(cluster, "access", "add", name, *rights, f"--dir={tmp_path / name}")
+    for name in USERS:
         check_guest(open_dashboard(sign_in_link(cluster, "m1", f"--user={name}")), name)
     check_node_that_is_off(cluster, dashboard)
+    check_paused_and_failing(cluster, dashboard)
     check_older_manager(dashboard)
 
 
@@ -178,6 +181,30 @@ def check_node_that_is_off(cluster: Cluster, dashboard: Dashboard) -> None:
     dashboard.press("Cancel")
     dashboard.submit()
     expect(reboots).to_contain_text("cancelled")
+
+
+def check_paused_and_failing(cluster: Cluster, dashboard: Dashboard) -> None:
+    """The responses are edited, since these states need a restore or a long wait."""
+    paths = ("/shoal/v1/ingress/floating-ip", "/shoal/v1/dns", "/shoal/v1/reboots")
+    floating, dns, reboots = answers = [cluster.call("m1", path) for path in paths]
+    floating["IsRestored"] = True
+    dns["Zones"][0] |= {"Error": HOSTILE, "FailingSince": "2020-01-01T00:00:00Z"}
+    reboots["Queue"] |= {"State": "stopped", "Message": "w1 has not returned"}
+    reboots["Schedule"]["Paused"] = "the last rolling reboot has stopped"
+    edited = dict(zip(paths, answers, strict=True))
+    dashboard.page.route(
+        NEW_ROUTES, lambda route: route.fulfill(json=edited[route.request.url.split("/api")[1]])
+    )
+    dashboard.go("/domains")
+    expect(card(dashboard, "Floating IP")).to_contain_text("paused after a restore")
+    expect(card(dashboard, "DNS records").get_by_role("alert")).to_contain_text(HOSTILE)
+    check_phone(dashboard)
+    dashboard.go("/hosts")
+    expect(card(dashboard, "Reboots").get_by_role("alert")).to_contain_text("has not returned")
+    expect(card(dashboard, "Reboots")).to_contain_text("The schedule is paused")
+    check_phone(dashboard)
+    dashboard.press("Dismiss")
+    dashboard.submit()
 
 
 def check_older_manager(dashboard: Dashboard) -> None:

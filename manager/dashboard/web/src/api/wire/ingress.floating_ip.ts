@@ -4,6 +4,7 @@ export interface FloatingIPStatus {
   Address: string;
   IsActive: boolean;
   IsPaused: boolean;
+  IsRestored: boolean;
   Holders: string[];
   Nodes: FloatingNode[];
 }

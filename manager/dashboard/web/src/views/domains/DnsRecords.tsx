@@ -4,7 +4,7 @@ import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { DnsStatus, NameStatus, PauseRequest, ZoneStatus } from "@/api/wire/api.dns";
 import { sentence } from "@/format";
-import { ActionButton, Ago, Badge, Card, Facts, Loaded, Notice, type Tone, withCode } from "@/ui";
+import { ActionButton, Ago, Badge, Card, Loaded, Notice, type Tone, withCode } from "@/ui";
 
 const DNS = "/shoal/v1/dns";
 const TONES: Record<string, Tone> = {
@@ -113,19 +113,19 @@ function ManagedName({ name, zone }: { name: NameStatus; zone: ZoneStatus }) {
   const { Name, State, Wanted, Published, AddressFrom, Message } = name;
   const listed = (addresses: string[]) => (addresses.length ? <code>{addresses.join(", ")}</code> : "none");
   return (
-    <div class="column" role="group" aria-label={Name}>
-      <Facts
-        facts={{
-          Name: (
-            <span class="row">
-              {Name} <Badge tone={TONES[State]}>{State}</Badge>
-            </span>
-          ),
-          Wanted: listed(Wanted),
-          Published: listed(Published),
-          "Address from": AddressFrom,
-        }}
-      />
+    <div role="group" aria-label={Name}>
+      <div class="row">
+        {Name} <Badge tone={TONES[State]}>{State}</Badge>
+      </div>
+      <dl class="checks">
+        <dt>Wanted</dt>
+        <dd>
+          {listed(Wanted)}
+          {AddressFrom && `, from ${AddressFrom}`}
+        </dd>
+        <dt>Published</dt>
+        <dd>{listed(Published)}</dd>
+      </dl>
       {!["", zone.Paused, zone.Error].includes(Message) && (
         <Notice tone={State === "failing" ? "bad" : "warn"}>{sentence(Message)}</Notice>
       )}

@@ -53,18 +53,18 @@ function Address(status: FloatingIPStatus) {
   const columns: Column<FloatingNode>[] = [
     { title: "Node", cell: ({ Name }) => Name, sort: ({ Name }) => Name },
     { title: "Role", cell: role, sort: ({ Role }) => Role },
-    { title: "Note", cell: ({ Note }) => Note && <span class="muted">{withCode(sentence(Note))}</span> },
   ];
+  if (Nodes.some(({ Note }) => Note))
+    columns.push({
+      title: "Note",
+      cell: ({ Note }) => <span class="muted">{withCode(sentence(Note))}</span>,
+    });
   return (
     <>
       <Facts
         facts={{
           "IP address": <code>{Address}</code>,
-          State: (
-            <Badge tone={IsPaused ? "warn" : IsActive ? "good" : "plain"}>
-              {IsPaused ? "paused" : IsActive ? "on" : "off, like the ingress"}
-            </Badge>
-          ),
+          State: <State {...status} />,
           "Held by": IsActive && holderOf(status),
         }}
       />
@@ -79,6 +79,12 @@ function Address(status: FloatingIPStatus) {
       )}
     </>
   );
+}
+
+function State({ IsActive, IsPaused, IsRestored }: FloatingIPStatus) {
+  if (IsPaused) return <Badge tone="warn">paused</Badge>;
+  if (!IsActive) return <Badge>off, like the ingress</Badge>;
+  return IsRestored ? <Badge tone="warn">paused after a restore</Badge> : <Badge tone="good">on</Badge>;
 }
 
 function holderOf({ Holders, Nodes }: FloatingIPStatus): string {

@@ -42,7 +42,10 @@ export function NodeActions({ node }: { node: NodeRow }) {
           done={`Draining ${Name}`}
         />
       )}
-      <RebootButton node={node} hidden={State !== "ready" || isAway(node)} />
+      <RebootButton
+        node={node}
+        hidden={State !== "ready" || isAway(node) || node.Reboot.endsWith("queued")}
+      />
       {State !== "ready" && node.Reboot !== "rebooting" && (
         <ActionButton
           label="Remove"

@@ -15,5 +15,5 @@ export function NodeState({ node }: { node: NodeRow }) {
 /** Says that a reboot is needed or queued. `NodeState` shows one that has begun. */
 export function ComingReboot({ node }: { node: NodeRow }) {
   if (!node.Reboot || isAway(node)) return null;
-  return <Badge tone={node.RebootNeeded ? "warn" : "plain"}>{node.Reboot}</Badge>;
+  return <small class="muted">{node.Reboot}</small>;
 }

@@ -71,17 +71,24 @@ function NodeList() {
     {
       title: "State",
       cell: (node) => (
-        <div class="row" title={node.RebootNeeded}>
-          <NodeState node={node} />
-          <ComingReboot node={node} />
-        </div>
+        <span title={node.RebootNeeded}>
+          <NodeState node={node} /> <ComingReboot node={node} />
+        </span>
       ),
       sort: (node) => node.State + node.Availability + node.Reboot,
     },
     { title: "Role", cell: role, sort: role },
     cluster?.HasMesh
       ? { title: "Public IP address", cell: (node) => <PublicAddresses node={node} />, minor: true }
-      : { title: "IP address", cell: (node) => <span class="mono">{node.Address}</span>, minor: true },
+      : {
+          title: "IP address",
+          cell: (node) => (
+            <span class="mono" style={{ whiteSpace: "nowrap" }}>
+              {node.Address}
+            </span>
+          ),
+          minor: true,
+        },
     { title: "Tasks", cell: (node) => node.Tasks, sort: (node) => node.Tasks, right: true },
     usageColumn(
       "CPU",

@@ -35,7 +35,7 @@ function RebootDialog({ node, onClose }: { node?: NodeRow; onClose: () => void }
   const plan = usePlan(request);
   const begin = async () => {
     await post(REBOOTS, request);
-    toast("The reboot has begun");
+    toast("The rolling reboot has begun");
   };
   return (
     <FormDialog
