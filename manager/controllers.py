@@ -9,10 +9,9 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from manager import backup_controllers, ingress_controllers
+from manager import app_controllers, backup_controllers, ingress_controllers
 from manager.agents import agent_http
 from manager.apps.plan.address_survey import AddressFinder, affects_addresses
-from manager.apps.rollout.controller import Rollouts
 from manager.audit import stored_log
 from manager.audit.elections import note_election
 from manager.backup.returning_managers import ReturningManagers
@@ -40,7 +39,6 @@ from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems
 from manager.plugins.distribution import PluginDistribution
-from manager.replicas import may_sleep
 from manager.store import maintenance, raft_log
 from manager.store.encryption import Sealer
 from manager.view import View, has_mesh
@@ -50,10 +48,8 @@ from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.app_definitions import DefinitionBackup
-from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.backup import BackupSchedule
 from shoal.model.canary.records import Canary
-from shoal.model.changes import Event
 from shoal.model.image_backups import ImageBackup
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
@@ -93,52 +89,6 @@ def _has_volume_backups(view: View) -> bool:
     )
 
 
-def _has_autoscaling(view: View) -> bool:
-    is_scaled = any(SCALE_LABEL in service.spec.labels for service in view.services())
-    return is_scaled or any(canary.is_resizable for canary in view.all_keyed(Canary))
-
-
-def _affects_autoscaling(event: Event, _: View) -> bool:
-    if isinstance(event.after, Canary):
-        return event.after.is_resizable
-    return isinstance(event.after, Service) and SCALE_LABEL in event.after.spec.labels
-
-
-def _autoscaler(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.autoscaling.autoscaler import Autoscaler
-
-    return Autoscaler(m.memory, c.commit, m.traffic, m.clock).reconcile
-
-
-def _has_sleepers(view: View) -> bool:
-    return any(may_sleep(view, service) for service in view.services())
-
-
-def _sleep(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.autoscaling.sleep import Sleep
-
-    return Sleep(m.memory, c.commit, m.traffic, m.clock).reconcile
-
-
-def _has_running_canary(view: View) -> bool:
-    return any(not canary.has_ended for canary in view.all_keyed(Canary))
-
-
-def _canaries(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.apps.rollout.canary.controller import Canaries, CanaryTools
-    from manager.ingress.side_probes import await_canary_routes, probe_sides
-
-    tools = CanaryTools(
-        operations=m.operations,
-        clock=m.clock,
-        read_traffic=m.traffic.read,
-        probe=partial(probe_sides, m.memory, m.env.agents),
-        await_routes=partial(await_canary_routes, m.memory, m.env.agents),
-        ask_agent=partial(agent_http.get, m.env.agents),
-    )
-    return Canaries(tools, c.jobs).reconcile
-
-
 def _has_reboots(view: View) -> bool:
     return bool(view.all_keyed(RollingReboot) or view.all_keyed(RebootSchedule))
 
@@ -155,16 +105,6 @@ def _rolling_reboots(m: ManagerParts, c: Context) -> Reconcile:
         turn=RebootTurn(m.kv),
     )
     return RollingReboots(m.memory, c.commit, tools).reconcile
-
-
-def _rollouts(m: ManagerParts, c: Context) -> Reconcile:
-    return Rollouts(m.operations, m.clock, c, partial(agent_http.get, m.env.agents)).reconcile
-
-
-def _rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
-    return Rollouts(
-        m.operations, m.clock, c, partial(agent_http.get, m.env.agents)
-    ).reconcile_for_old_leader
 
 
 def _leaderless_alerts(m: ManagerParts, c: Context) -> Reconcile:
@@ -264,7 +204,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         ),
         woken_by=(Cluster, Node),
     ),
-    Controller("rollouts", Scope.LEADER, _rollouts, woken_by=(AppRollout,)),
+    Controller("rollouts", Scope.LEADER, app_controllers.rollouts, woken_by=(AppRollout,)),
     Controller(
         "rolling reboot",
         Scope.LEADER,
@@ -320,10 +260,10 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "canaries",
         Scope.LEADER,
-        _canaries,
+        app_controllers.canaries,
         woken_by=(Canary,),
         retry=Backoff(first=0.2, cap=2.0),
-        needed_if=_has_running_canary,
+        needed_if=app_controllers.has_running_canary,
         imports=("manager.apps.rollout.canary.controller", "manager.ingress.side_probes"),
     ),
     Controller(
@@ -387,21 +327,21 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "autoscaling",
         Scope.LEADER,
-        _autoscaler,
+        app_controllers.autoscaler,
         woken_by=(Service, Canary),
-        only_if=_affects_autoscaling,
+        only_if=app_controllers.affects_autoscaling,
         batch_seconds=1.0,
         retry=_every(1.0),
-        needed_if=_has_autoscaling,
+        needed_if=app_controllers.has_autoscaling,
         imports=("manager.autoscaling.autoscaler",),
     ),
     Controller(
         "sleep",
         Scope.LEADER,
-        _sleep,
+        app_controllers.sleep,
         woken_by=(Service,),
         batch_seconds=0.5,
-        needed_if=_has_sleepers,
+        needed_if=app_controllers.has_sleepers,
         imports=("manager.autoscaling.sleep",),
     ),
     Controller(
@@ -418,15 +358,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "floating IP",
         Scope.LEADER,
-        lambda m, c: (
-            floating_ip.FloatingService(
-                m.memory,
-                c.commit,
-                partial(agent_http.get, m.env.agents),
-                m.env.random.ids,
-                m.clock,
-            ).reconcile
-        ),
+        ingress_controllers.floating_service,
         woken_by=(FloatingIP, IngressSettings, PendingTakeOver, Node, Service),
         batch_seconds=0.1,
         needed_if=floating_ip.is_needed,
@@ -472,7 +404,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "rollouts for an old leader",
         Scope.MANAGER,
-        _rollouts_for_old_leader,
+        app_controllers.rollouts_for_old_leader,
         woken_by=(AppRollout,),
     ),
     Controller(

@@ -1,5 +1,9 @@
-"""Builds the controllers of certificates and DNS records, which are imported when needed."""
+"""Builds the controllers of certificates, DNS records and the floating IP."""
 
+from functools import partial
+
+from manager.agents import agent_http
+from manager.control.floating_ip import FloatingService
 from manager.controller_runner import Context, Reconcile
 from manager.wiring import ManagerParts
 
@@ -23,3 +27,8 @@ def dns_records(m: ManagerParts, c: Context) -> Reconcile:
     from manager.ingress.dns.controller import DnsRecords
 
     return DnsRecords(m.memory, c, m.env.dns, m.env.ask_ingress, m.sealer, m.clock).reconcile
+
+
+def floating_service(m: ManagerParts, c: Context) -> Reconcile:
+    ask = partial(agent_http.get, m.env.agents)
+    return FloatingService(m.memory, c.commit, ask, m.env.random.ids, m.clock).reconcile

@@ -91,53 +91,26 @@ class Description(NamedTuple):
     detail: str = ""
 
 
+_BOOKKEEPING = (
+    *(Task, AppPlacement, PortAddresses, ServiceVersion),
+    *(DeployerImages, OneOff, ServiceStop, ServiceScale),
+    *(AppBinds, AddressPlan, AppEdits, AppOrigin),
+    *(RebalancedServices, AppRollout, AppLedger, RolloutCheck),
+    *(ExternalVolumes, SettingsHold, AppSettings, VersionSources),
+    *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
+    *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
+    *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule),
+    *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
+)
+"""Not in the audit log. The handlers of `AppSettings` log the names that change."""
+
+
 def describe(view: Tables, group: Group) -> Iterator[Description]:
     """Describe each user-visible change; `view` is the state before."""
     for change in group.changes:
-        after = change.object
+        if isinstance(after := change.object, _BOOKKEEPING):
+            continue
         match after:
-            case (
-                Task()
-                | AppPlacement()
-                | PortAddresses()
-                | ServiceVersion()
-                | DeployerImages()
-                | OneOff()
-                | ServiceStop()
-                | ServiceScale()
-            ):
-                continue
-            case (
-                AppBinds()
-                | AddressPlan()
-                | AppEdits()
-                | AppOrigin()
-                | RebalancedServices()
-                | AppRollout()
-                | AppLedger()
-                | RolloutCheck()
-                | ExternalVolumes()
-                | SettingsHold()
-                | AppSettings()  # its handlers log the names that change
-                | VersionSources()
-                | VersionNote()
-                | SignInLink()
-                | NetworkDemand()
-                | DeployerSidecar()
-                | AppImages()
-                | PrivateRouteNames()
-                | AppArrival()
-                | DefinitionBackup()
-                | ImageBackup()
-                | ImageRecoveryFailure()
-                | TakenOver()
-                | FormerSchedule()
-                | RequestedBackups()
-                | ImageVerification()
-                | Recreation()
-                | DnsZoneState()
-            ):
-                continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():
                 yield _of_backup(after)
             case VolumeHold() | VolumeRequest() | UnfinishedRestore():

@@ -50,9 +50,6 @@ def notes(
             for node in view.nodes()
             if backup.node(node.id) is None and node.id != me
         ),
-        "floating IP, whose keepalived starts on no further node until `shoal ingress on`": (
-            record.address for record in view.all_keyed(FloatingIP) if record.is_restored
-        ),
         "still running, but cannot restart there until the node has the role or label": (
             f"{task.service_spec.name} on {name_of(node)} ({' '.join(waived)})"
             for node in view.nodes()
@@ -66,9 +63,7 @@ def notes(
             for task in view.tasks_of_service(service.id)
             if task.wanted and not task.ended and OutdatedTasks(view, service).includes(task)
         ),
-        "scheduled reboots are paused in case the old cluster runs; to resume them, run": (
-            schedule.command for schedule in view.all_keyed(RebootSchedule)
-        ),
+        **_about_paused_work(view),
         "not in the backup; their containers are removed, their volumes stay": (
             task.service_name for task in found if view.service(task.service_id) is None
         ),
@@ -93,6 +88,17 @@ def notes(
             "autolock is on, with the unlock key from the time of the backup: see"
             " `docker swarm unlock-key`"
         )
+
+
+def _about_paused_work(view: View) -> dict[str, Iterable[str]]:
+    return {
+        "floating IP, whose keepalived starts on no further node until `shoal ingress on`": (
+            record.address for record in view.all_keyed(FloatingIP) if record.is_restored
+        ),
+        "scheduled reboots are paused in case the old cluster runs; to resume them, run": (
+            schedule.command for schedule in view.all_keyed(RebootSchedule)
+        ),
+    }
 
 
 def _about_images(view: View, states: States) -> dict[str, Iterable[str]]:

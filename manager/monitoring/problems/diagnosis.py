@@ -1,7 +1,7 @@
 """Builds the list of problems: one per cause, most severe first."""
 
 from collections import defaultdict
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from manager.monitoring.problems import (
     cluster,
@@ -95,18 +95,20 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *failed_restores(view),
         *image_backups.image_backup_problems(view),
         *definition_backups.definition_backup_problems(view),
-        *cluster.certificate_problems(facts),
-        *cluster.route_problems(facts, broken),
-        *unserved_domains(view),
-        *dns_problems(view),
-        *ingress.missing_ingress(view),
-        *floating_ip_problems(view, facts),
-        *ingress.forgeable_addresses(view),
-        *ingress.failing_routes(
-            view, facts, broken | {route.service for route in facts.routes}
-        ),
+        *_of_ingress(view, facts, broken),
     ]
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
+
+
+def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]:
+    yield from cluster.certificate_problems(facts)
+    yield from cluster.route_problems(facts, broken)
+    yield from unserved_domains(view)
+    yield from dns_problems(view)
+    yield from ingress.missing_ingress(view)
+    yield from floating_ip_problems(view, facts)
+    yield from ingress.forgeable_addresses(view)
+    yield from ingress.failing_routes(view, facts, broken | {r.service for r in facts.routes})
 
 
 def _by_cause(

@@ -1,0 +1,70 @@
+"""Builds the controllers of rollouts, canaries and autoscaling for `manager.controllers`."""
+
+from functools import partial
+
+from manager.agents import agent_http
+from manager.apps.rollout.controller import Rollouts
+from manager.controller_runner import Context, Reconcile
+from manager.replicas import may_sleep
+from manager.view import View
+from manager.wiring import ManagerParts
+from shoal.model.autoscaling.settings import SCALE_LABEL
+from shoal.model.canary.records import Canary
+from shoal.model.changes import Event
+from shoal.model.objects import Service
+
+
+def has_autoscaling(view: View) -> bool:
+    is_scaled = any(SCALE_LABEL in service.spec.labels for service in view.services())
+    return is_scaled or any(canary.is_resizable for canary in view.all_keyed(Canary))
+
+
+def affects_autoscaling(event: Event, _: View) -> bool:
+    if isinstance(event.after, Canary):
+        return event.after.is_resizable
+    return isinstance(event.after, Service) and SCALE_LABEL in event.after.spec.labels
+
+
+def autoscaler(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.autoscaling.autoscaler import Autoscaler
+
+    return Autoscaler(m.memory, c.commit, m.traffic, m.clock).reconcile
+
+
+def has_sleepers(view: View) -> bool:
+    return any(may_sleep(view, service) for service in view.services())
+
+
+def sleep(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.autoscaling.sleep import Sleep
+
+    return Sleep(m.memory, c.commit, m.traffic, m.clock).reconcile
+
+
+def has_running_canary(view: View) -> bool:
+    return any(not canary.has_ended for canary in view.all_keyed(Canary))
+
+
+def canaries(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.apps.rollout.canary.controller import Canaries, CanaryTools
+    from manager.ingress.side_probes import await_canary_routes, probe_sides
+
+    tools = CanaryTools(
+        operations=m.operations,
+        clock=m.clock,
+        read_traffic=m.traffic.read,
+        probe=partial(probe_sides, m.memory, m.env.agents),
+        await_routes=partial(await_canary_routes, m.memory, m.env.agents),
+        ask_agent=partial(agent_http.get, m.env.agents),
+    )
+    return Canaries(tools, c.jobs).reconcile
+
+
+def rollouts(m: ManagerParts, c: Context) -> Reconcile:
+    return Rollouts(m.operations, m.clock, c, partial(agent_http.get, m.env.agents)).reconcile
+
+
+def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
+    return Rollouts(
+        m.operations, m.clock, c, partial(agent_http.get, m.env.agents)
+    ).reconcile_for_old_leader
