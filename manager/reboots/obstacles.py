@@ -6,10 +6,16 @@ from itertools import chain
 from shlex import quote
 
 from manager.apps.specs.member_readiness import Presence, Presences
-from manager.apps.specs.readiness import IN_PROGRESS, readiness_of, trouble_of, update_state
+from manager.apps.specs.readiness import (
+    IN_PROGRESS,
+    PAUSED,
+    readiness_of,
+    trouble_of,
+    update_state,
+)
 from manager.backup.status import backup_status
 from manager.member_groups import group_of
-from manager.orchestration.orchestrator.slots import name_of
+from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
 from manager.replication.status import volume_statuses
 from manager.serving import gets_requests, is_down
 from manager.view import View, is_shutting_down
@@ -32,7 +38,7 @@ def before_moves(view: View, node: Node, presences: Presences, now: datetime) ->
     """Return what must happen before a node's tasks begin to move."""
     if is_shutting_down(view, node.id):
         return f"node {name_of(node)}, which is shutting down"
-    work = chain(_rollouts(view), _backups_and_restores(view, now))
+    work = chain(_rollouts(view), failed_updates(view, node), _backups_and_restores(view, now))
     return before_order(view, node, presences, now) or next(work, "")
 
 
@@ -109,6 +115,18 @@ def _rollouts(view: View) -> Iterator[str]:
     for service in view.services():
         if update_state(service) in IN_PROGRESS:
             yield f"the update of service {service.spec.name}"
+
+
+def failed_updates(view: View, node: Node) -> Iterator[str]:
+    """A task's successor has the service's current spec, also if that is known to fail."""
+    serving = [task for task in view.tasks_of_node(node.id) if gets_requests(view, task)]
+    for service in (s for s in view.services() if update_state(s) in PAUSED):
+        outdated = OutdatedTasks(view, service)
+        if any(task.service_id == service.id and outdated.includes(task) for task in serving):
+            yield (
+                f"a fix of service {service.spec.name}, whose update has failed: its working"
+                f" task on {name_of(node)} would get the failed version (see `shoal status`)"
+            )
 
 
 def _backups_and_restores(view: View, now: datetime) -> Iterator[str]:

@@ -8,6 +8,7 @@ from manager.apps.specs.member_readiness import Presences
 from manager.orchestration.orchestrator.slots import name_of
 from manager.reboots.obstacles import (
     before_moves,
+    failed_updates,
     groups_on,
     returns_after_reboot,
     serves_elsewhere,
@@ -51,6 +52,8 @@ def reboot_plan(
             )
         )
         warnings += _warnings(later, node)
+        if node is not nodes[0]:
+            warnings += (f"{name_of(node)} waits for {w}" for w in failed_updates(today, node))
     waits_for = before_moves(today, nodes[0], Presences(today), now) if nodes else ""
     return RebootPlan(
         nodes=tuple(planned), managers=managers, warnings=tuple(warnings), waits_for=waits_for

@@ -278,3 +278,21 @@ def test_plan_names_the_services_that_stop_or_restart_and_a_lost_majority() -> N
     w1, m1 = reboot_plan(view, [view.node("w1"), view.node("m1")], "m1", at(100), Ids()).nodes
     assert (w1.stops, w1.restarts, w1.loses_quorum) == (("pinned",), ("plain",), False)
     assert (m1.role, m1.stops, m1.loses_quorum) == ("leader", (), True)
+
+
+@pytest.mark.parametrize("state", [UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED])
+def test_turn_waits_if_it_would_replace_a_working_task_with_a_failed_version(state) -> None:
+    old = make_service()
+    failed = make_service(
+        spec=make_spec(image="broken"),
+        spec_version=old.spec_version + 1,
+        update_status=UpdateStatus(state=state, started_at=at(0)),
+    )
+    view = cluster(failed, make_task("t1", old, node="w1"))
+    plan = reboot_plan(view, [view.node("w2"), view.node("w1")], "m1", at(100), Ids())
+    assert not plan.waits_for
+    assert ["host-w1 waits for a fix of service web" in w for w in plan.warnings] == [True]
+    begin(view, "w1")
+    assert run(view, 100).message.startswith("a fix of service web, whose update has failed")
+    view.put(replace(old, spec_version=old.spec_version + 2))
+    assert run(view, 101).current.phase is RebootPhase.MOVING
