@@ -16,6 +16,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.hosts import LabelForecast, NodeLabels
 from shoal.model.api.shoal_routes import NODE_LABEL_FORECAST
 from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.floating_ip import FLOATING_LABELS
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -82,6 +83,12 @@ def _parse(texts: Sequence[str], removed: Sequence[str]) -> dict[str, str]:
         if key in removed:
             raise InvalidArgument(f"the label {key!r} is both set and removed")
         labels[key] = value
+    if own := [key for key in (*labels, *removed) if key in FLOATING_LABELS]:
+        raise InvalidArgument(
+            f"Shoal maintains the label {own[0]}, and would undo this change. To choose the"
+            " nodes that can hold the floating IP, give them a label of your own and run"
+            " `shoal ingress on --node-label KEY=VALUE`"
+        )
     return labels
 
 

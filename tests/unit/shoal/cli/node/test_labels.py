@@ -62,6 +62,8 @@ async def test_labels_are_set_listed_and_removed(tmp_path: Path, capsys) -> None
         (("w1", "--rm", "dsk"), "no label 'dsk'; it has disk"),
         (("--rm", "disk"), "name the node"),
         (("disk=ssd",), "name the node"),
+        (("w1", "io.shoal.floating-ip=192.0.2.50", "--yes"), "Shoal maintains the label"),
+        (("w1", "--rm", "io.shoal.floating-ip.lan"), "Shoal maintains the label"),
     ],
 )
 async def test_wrong_arguments_are_explained(tmp_path: Path, words, reason: str) -> None:
