@@ -40,6 +40,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
+from shoal.model.shutdowns import REBOOTING
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, TaskState
 from shoal.model.volumes.local_volumes import (
@@ -152,6 +153,8 @@ class VolumeHosts:
         if refusals:
             places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
             why = f"waits for volume {', '.join(required)} on {_either(places)}"
+            if REBOOTING in refusals.values():
+                return f"{why}; it starts when the node is back"
         else:
             places = [f"{name} on {_either(self._names(at))}" for name, at in required.items()]
             why = f"no host has all its volumes ({', '.join(places)})"

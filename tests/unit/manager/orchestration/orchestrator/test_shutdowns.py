@@ -162,3 +162,13 @@ def test_report_of_an_earlier_session_does_not_count(nodes: Nodes) -> None:
     nodes.put(replace(node, session=NodeSession(manager=NodeID("m1"), session="s2")))
     assert nodes.places_after(1) == ["n1"]
     assert not is_shutting_down(nodes.tables, NodeID("n1"))
+
+
+def test_nobody_is_advised_to_give_up_a_volume_until_its_node_counts_as_lost(
+    nodes: Nodes,
+) -> None:
+    nodes.deploy()
+    nodes.open_others()
+    nodes.power_off()
+    assert nodes.places_after(9)[0].endswith("rebooting); it starts when the node is back")
+    assert "last resort" in nodes.places_after(11)[0]
