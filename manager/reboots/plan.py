@@ -19,7 +19,7 @@ from manager.store.keyed_changes import put
 from manager.store.tables import Tables
 from manager.view import View, managers_in
 from shoal.model.api.reboots import PlannedReboot, RebootPlan
-from shoal.model.defaults import moves_start_first
+from shoal.model.defaults import is_job, moves_start_first
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node, Service
 from shoal.model.shutdowns import NodeShutdown
@@ -32,7 +32,7 @@ def reboot_plan(
     managers, planned, warnings = len(managers_in(today)), [], list[str]()
     for node in nodes:
         later = _after_moves(today, node, now, ids)
-        services = _services_on(today, node.id)
+        services = [s for s in _services_on(today, node.id) if not is_job(s.spec)]
         stops = [s for s in services if not serves_elsewhere(later, s, node.id)]
         restarts = [
             service

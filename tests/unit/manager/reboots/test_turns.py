@@ -26,7 +26,7 @@ from shoal.model.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, S
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown, Stage
 from shoal.model.spec.cluster import ClusterSpec, EncryptionConfig
-from shoal.model.spec.service import UpdateConfig
+from shoal.model.spec.service import ReplicatedJob, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeRole, NodeState, TaskState, UpdateState
@@ -296,3 +296,12 @@ def test_turn_waits_if_it_would_replace_a_working_task_with_a_failed_version(sta
     assert run(view, 100).message.startswith("a fix of service web, whose update has failed")
     view.put(replace(old, spec_version=old.spec_version + 2))
     assert run(view, 101).current.phase is RebootPhase.MOVING
+
+
+def test_plan_warns_of_a_running_job_which_does_not_wait_for_the_node() -> None:
+    job = make_service(spec=make_spec(mode=ServiceMode(replicated_job=ReplicatedJob())))
+    task = make_task("t1", job, node="w1", desired_state=TaskState.COMPLETE, job_iteration=0)
+    view = cluster(job, task)
+    plan = reboot_plan(view, [view.node("w1")], "m1", at(100), Ids())
+    assert plan.warnings == ("the reboot of host-w1 ends the running task of web",)
+    assert plan.nodes[0].stops == ()
