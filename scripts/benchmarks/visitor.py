@@ -2,12 +2,13 @@
 
 import asyncio
 import itertools
+import os
 import ssl
 import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple
 
 
@@ -33,6 +34,9 @@ class Visitor:
         self._lag = 0.0
 
     async def run(self) -> None:
+        # A real visitor has its own processor. Starved by the hosts, this thread times out.
+        with suppress(PermissionError):  # `visitor_lag_s` shows it then
+            os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(1))
         began = time.monotonic()
         async with asyncio.TaskGroup() as group:
             for number in itertools.count(1):
@@ -55,9 +59,11 @@ class Visitor:
         reader, writer = await asyncio.open_connection(
             self._address, 443, ssl=self._tls, server_hostname=self._domain
         )
-        with closing(writer):
+        try:
             writer.write(f"GET / HTTP/1.0\r\nHost: {self._domain}\r\n\r\n".encode())
             status = (await reader.read())[9:12].decode(errors="replace")
+        finally:
+            writer.transport.abort()  # closing would wait for a server that may be gone
         return "" if status == "200" else f"status {status or 'missing'}"
 
     def first_success_after(self, moment: float) -> float | None:
