@@ -28,6 +28,7 @@ from scripts.benchmarks import (
     mesh,
     names,
     network,
+    reboot,
     redeploys,
     release,
     run,
@@ -91,6 +92,7 @@ def main() -> int:
         ("deploy", _add_deploy_flags),
         ("floating-ip", _add_floating_ip_flags),
         ("ingress", _add_ingress_flags),
+        ("reboot", _add_reboot_flags),
         ("release", _add_release_flags),
         ("mesh", _add_mesh_flags),
         ("scale", _add_scale_flags),
@@ -137,6 +139,12 @@ def _add_floating_ip_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
+
+
+def _add_reboot_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description, parser.formatter_class = reboot.__doc__, argparse.RawTextHelpFormatter
+    parser.add_argument("--parts", nargs="+", choices=reboot.PARTS, default=list(reboot.PARTS))
+    parser.add_argument("--mesh", action=argparse.BooleanOptionalAction, default=True)
 
 
 def _add_release_flags(parser: argparse.ArgumentParser) -> None:
@@ -269,6 +277,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "floating-ip": lambda arguments: floating_ip.floating_ip(
         arguments.parts, arguments.rounds, arguments.loss_seconds
     ),
+    "reboot": lambda arguments: reboot.reboot(arguments.parts, has_mesh=arguments.mesh),
     "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),
     "scale": lambda arguments: scale.scale(
         arguments.nodes, arguments.heartbeat, arguments.idle_seconds

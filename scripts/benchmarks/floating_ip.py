@@ -59,11 +59,15 @@ class FloatingSite:
         wait_until(is_settled, "one holder, and the others on standby")
         return str(status["Holders"][0])
 
+    def holders(self) -> list[str]:
+        status = self.hosts["m1"].reconnected().ask("GET", FLOATING_IP_STATUS.path())
+        return list(status["Holders"])
+
     @contextmanager
-    def visiting(self) -> Iterator[Visitor]:
+    def visiting(self, domain: str = DOMAIN) -> Iterator[Visitor]:
         """Visit the site during the block, which begins after a success."""
         began = time.monotonic()
-        with visiting(self.address, DOMAIN) as visitor:
+        with visiting(self.address, domain) as visitor:
             wait_until(lambda: visitor.first_success_after(began) is not None, "a response")
             yield visitor
 

@@ -43,6 +43,11 @@ class Ledger:
         """Return the number of acknowledged commits of each run."""
         return {name: run.acknowledged for name, run in self.runs().items()}
 
+    def commit_times(self) -> list[float]:
+        """Return when each acknowledged commit began, in order."""
+        lines = map(str.split, self.file.read_text().split("\n")[:-1])
+        return sorted(float(began) for _, _, number, began in lines if int(number))
+
     def has_committed_since(self, time: float) -> bool:
         return any(run.last_began > time for run in self.runs().values())
 

@@ -12,7 +12,7 @@ from typing import Any
 
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e import debian_image
-from tests.e2e.cluster import eventually
+from tests.e2e.cluster import Cluster, eventually
 from tests.faults.hosts import MANAGERS
 from tests.faults.volume_faults import VOLUME_FAULTS, Target
 from tests.faults.volume_hosts import VolumeHosts
@@ -21,7 +21,7 @@ from tests.faults.volume_ledger import Ledger, deposed_commits, missing_commits
 DATABASES = {"postgres": "160m", "sqlite": "64m"}
 """Each is the name of a service and of its volume, with the volume's size."""
 
-_WRITER = ("python3", "/writer.py")
+WRITER = ("python3", "/writer.py")
 _PATIENCE = 120
 _UNSURVIVABLE_SECONDS = 7
 """Long enough for a node to be marked as down, and for its copies to be dropped."""
@@ -42,8 +42,8 @@ class VolumeTrial:
         self._ledgers = {name: Ledger(hosts.records / f"{name}.txt") for name in DATABASES}
         self._is_settled = False
         self.outages = defaultdict[str, list[float]](list)
-        for name in DATABASES:
-            self._create(name)
+        for name, ledger in self._ledgers.items():
+            create_database(hosts, name, ledger)
         self.settle()
 
     def attack(self, fault: str, database: str, role: str, seconds: float | None) -> None:
@@ -104,24 +104,6 @@ class VolumeTrial:
             counts["failovers"] += sum(a != b for a, b in pairwise(nodes))
         return counts
 
-    def _create(self, name: str) -> None:
-        label = "volume-label=shoal.volumes"
-        labels = f"{label}.copies=2,{label}.size={DATABASES[name]}"
-        writer = Path(__file__).with_name("volume_writer.py")
-        words = (
-            *("service", "create", "-d", f"--name={name}", "--no-resolve-image"),
-            *("--restart-delay=1s", "--env=NODE={{.Node.Hostname}}"),
-            f"--mount=type=volume,source={name},target=/data,{labels}",
-            f"--mount=type=bind,source={self._ledgers[name].file},target=/ledger",
-            f"--mount=type=bind,source={writer},target={_WRITER[1]},readonly",
-            *(debian_image.NAME, *_WRITER, name, "write"),
-        )
-        eventually(  # it is refused until two nodes have reported that they can hold copies
-            lambda: self._hosts.run("m1", *words),
-            lambda done: done.returncode == 0 or "already exists" in done.stderr,
-            pause=0.5,
-        )
-
     def _volumes(self, manager: str = "") -> dict[str, Any]:
         manager = manager or random.choice(MANAGERS)
         listed = self._hosts.call(manager, REPLICATED_VOLUME_LIST.path())
@@ -167,10 +149,30 @@ class VolumeTrial:
             node = max(self._ledgers[name].runs().values(), key=lambda r: r.last_began).node
             label = f"--filter=label=com.docker.swarm.service.name={name}"
             container = self._hosts.run(node, "ps", "-q", label).stdout.partition("\n")[0]
-            return self._hosts.run(node, "exec", container or "none", *_WRITER, name, action)
+            return self._hosts.run(node, "exec", container or "none", *WRITER, name, action)
 
         done = eventually(attempt, lambda done: done.returncode == 0, _PATIENCE, pause=0.5)
         return str(done.stdout)
+
+
+def create_database(cluster: Cluster, name: str, ledger: Ledger) -> None:
+    """Create the service of one of the `DATABASES`, whose client writes to the ledger."""
+    label = "volume-label=shoal.volumes"
+    labels = f"{label}.copies=2,{label}.size={DATABASES[name]}"
+    writer = Path(__file__).with_name("volume_writer.py")
+    words = (
+        *("service", "create", "-d", f"--name={name}", "--no-resolve-image"),
+        *("--restart-delay=1s", "--env=NODE={{.Node.Hostname}}"),
+        f"--mount=type=volume,source={name},target=/data,{labels}",
+        f"--mount=type=bind,source={ledger.file},target=/ledger",
+        f"--mount=type=bind,source={writer},target={WRITER[1]},readonly",
+        *(debian_image.NAME, *WRITER, name, "write"),
+    )
+    eventually(  # it is refused until two nodes have reported that they can hold copies
+        lambda: cluster.run("m1", *words),
+        lambda done: done.returncode == 0 or "already exists" in done.stderr,
+        pause=0.5,
+    )
 
 
 def _expect_none(database: str, violations: Iterable[str]) -> None:
