@@ -6,14 +6,17 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 from shoal.cli.sandbox.plan import HOME_ROUTER_ADDRESS
 from shoal.model.errors import ClusterError
 from tests.e2e.cluster import eventually
+from tests.e2e.load import Load
 from tests.e2e.mesh_network import change_public_address, ip
 from tests.faults.hosts import BEFORE_BOOT, EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET, REPLAY
+from tests.faults.releases import public_addresses
+from tests.faults.services import PORT
 from tests.upgrade.versions import FIRST
 
 
@@ -24,8 +27,9 @@ class Round:
         unreachable: hosts that the cluster may mark as down, and whose tasks may move.
         left: hosts that have left the cluster.
         runs_earlier_version: whether a leader may be of the earlier version.
-        powerless: hosts that lost power, and so their containers.
+        powerless: hosts that lost power or were shut down, and so lost their containers.
         can_start_tasks: whether an update has no reason to lose replicas.
+        failed_requests: what visitors of another host got during an orderly shutdown.
     """
 
     def __init__(self, hosts: Hosts, chance: random.Random) -> None:
@@ -37,6 +41,7 @@ class Round:
         self.left: set[str] = set()
         self.runs_earlier_version = False
         self.can_start_tasks = True
+        self.failed_requests: list[str] = []
         self._taken: set[str] = set()
 
     def free(self, among: Sequence[str]) -> list[str]:
@@ -138,6 +143,24 @@ def power_cut(now: Round) -> Iterator[None]:
     now.describe(f"{host} loses power")
     now.powerless.add(host)
     now.hosts.sandbox("kill", host)
+    yield
+    now.hosts.sandbox("start", host)
+
+
+def reboot(now: Round) -> Iterator[None]:
+    """Shut a host down as `reboot` does, while another one gets requests; boot it later."""
+    host = now.victim(unreachable=True)
+    now.describe(f"{host} shuts down in order")
+    now.powerless.add(host)
+    others = [a for name, a in public_addresses(now.hosts.plan).items() if name != host]
+    with ExitStack() as stack:
+        loads = [stack.enter_context(Load(address, PORT, pause=0.05)) for address in others[:1]]
+        now.hosts.reboot(host, stays_off=True)
+    now.failed_requests += [
+        f"{count} requests failed while {host} shut down: {failure}"
+        for load in loads
+        for failure, count in load.failures.items()
+    ]
     yield
     now.hosts.sandbox("start", host)
 
@@ -294,10 +317,11 @@ FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
     for fault in (
         *(rejoin, change_role, upgrade, kill, power_cut, pause, unplug, partition),
         *(full_disk, clock_jump, late_message, late_address, packet_loss),
-        *(new_public_address, lost_device),
+        *(new_public_address, lost_device, reboot),
     )
 }
-"""Faults start in this order and end in reverse: the first two need a quorum."""
+"""Faults start in this order and end in reverse: the first two need a quorum, and a reboot
+meets whatever the other fault has done."""
 
 
 def unsuitable_faults(*, has_mesh: bool, has_nat: bool) -> dict[str, str]:

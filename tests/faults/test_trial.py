@@ -10,7 +10,12 @@ from tests.faults.trial import Trial
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
-ROUNDS = (("kill", "late-message"), ("partition", "clock-jump"), ("power-cut", "pause"))
+ROUNDS = (
+    ("kill", "late-message"),
+    ("partition", "clock-jump"),
+    ("power-cut", "pause"),
+    ("reboot",),
+)
 
 
 @pytest.mark.release

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 
 from tests.e2e.cluster import eventually
 from tests.faults import checks, services
-from tests.faults.faults import FAULTS, Round, full_disk
+from tests.faults.faults import FAULTS, Round, full_disk, reboot
 from tests.faults.hosts import HOSTS, Hosts
 from tests.faults.objects import Objects
 from tests.faults.releases import Releases
@@ -58,6 +58,8 @@ class Trial:
         if now.can_start_tasks:
             running = checks.running_in_slots(self._hosts)
             _expect_none(checks.hasty_updates(self._witnessed()[known:], running))
+        if [FAULTS[name] for name in names] == [reboot]:
+            _expect_none(now.failed_requests)
         self.releases.check()
         if [FAULTS[name] for name in names] == [full_disk]:
             self.releases.check_not_condemned()

@@ -42,6 +42,12 @@ def power_cut_both(target: Target) -> Iterator[Injected]:
     target.hosts.boot(target.victim)
 
 
+def reboot(target: Target) -> Iterator[Injected]:
+    target.hosts.shut_down(target.victim)
+    yield Injected("shuts down in order", is_survivable=True)
+    target.hosts.boot(target.victim)
+
+
 def unplug(target: Target) -> Iterator[Injected]:
     target.hosts.sandbox("link", target.victim, "down")
     yield Injected("is unplugged", is_survivable=True)
@@ -79,5 +85,5 @@ def kill(target: Target) -> Iterator[Injected]:
 
 VOLUME_FAULTS: dict[str, Callable[[Target], Iterator[Injected]]] = {
     fault.__name__.replace("_", "-"): fault
-    for fault in (power_cut, power_cut_both, unplug, partition, pause, kill)
+    for fault in (power_cut, power_cut_both, reboot, unplug, partition, pause, kill)
 }

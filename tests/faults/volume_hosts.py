@@ -65,8 +65,12 @@ class VolumeHosts(Hosts):
                 _shut_down(disk)
         for host in hosts:
             self.sandbox("kill", host.name)
-            for disk in _disks(host):  # also unmounts them in other programs' mount namespaces
-                shutil.rmtree(disk)
+            _detach_disks(host)
+
+    def shut_down(self, name: str) -> None:
+        """Shut a host down in order, and leave it off."""
+        self.reboot(name, stays_off=True)
+        _detach_disks(self.plan.host(name))
 
     def record_state(self) -> None:
         """Put the volumes, nodes, tasks and the tasks' last output into the history file."""
@@ -84,6 +88,11 @@ class VolumeHosts(Hosts):
 
 def _disks(host: HostPlan) -> tuple[Path, Path]:
     return host.directory / "write-cache", host.state
+
+
+def _detach_disks(host: HostPlan) -> None:
+    for disk in _disks(host):  # also unmounts them in other programs' mount namespaces
+        shutil.rmtree(disk)
 
 
 def _shut_down(mount_point: Path) -> None:
