@@ -16,7 +16,7 @@ from shoal.model.ingress.floating_ip import Candidate, FloatingPlan
 VRRP = 112
 _SECONDS = 120
 _HOPS = 4
-"""The TTL of a packet that was passed on. If it comes back, it is not passed on again."""
+"""The TTL of a packet that was passed on. A node that does not know it drops it."""
 
 
 def rules(names: KernelNames, plan: FloatingPlan, own: Candidate, interface: str) -> str:
@@ -50,7 +50,9 @@ def rules(names: KernelNames, plan: FloatingPlan, own: Candidate, interface: str
             "{ type filter hook prerouting priority -150; }",
             [
                 f"{unknown} fib daddr type != local drop",
-                f"{unknown} ip ttl > {_HOPS} jump earlier_holders",
+                # Two nodes have the address for a moment, and a copy may be for a third.
+                f"{unknown} ip ttl <= {_HOPS} drop",
+                f"{unknown} jump earlier_holders",
             ],
         ),
     }
