@@ -16,8 +16,10 @@ from shoal.cli.apt_locks import RETRY_SECONDS, WAIT_VARIABLE, lock_obstacle
 from shoal.cli.install.layout import is_packaged, own_program
 from shoal.cli.install.steps import Step
 from shoal.common.clock import monotonic
+from shoal.common.host.keepalived import find_keepalived
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
+from shoal.model.ingress.floating_ip import INSTALL_COMMAND
 
 HOST_PACKAGES = (
     *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
@@ -46,9 +48,13 @@ def package_steps(extra: Sequence[str]) -> Iterator[Step]:
         )
         return
     installed = _installed()
+    is_optional = "keepalived" not in extra
+    if is_optional and find_keepalived():  # it may be built from source, with its own unit
+        installed.add("keepalived")
     if missing := [name for name in dict.fromkeys(wanted) if name not in installed]:
         text = f"install these packages without starting their services: {' '.join(missing)}"
-        yield Step(text, partial(install_packages, missing))
+        may_lack = is_optional and "keepalived" in missing
+        yield Step(text, partial(_install_needed if may_lack else install_packages, missing))
     if shutil.which("docker") is None and not own_program("docker").exists():
         yield Step(f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker)
 
@@ -62,6 +68,20 @@ def _installed() -> set[str]:
     listed = run_program(("dpkg-query", "-W", "-f", form), seconds=120).output
     rows = (line.replace(",", " ").split() for line in listed.splitlines())
     return {name for row in rows if row[:1] == ["installed"] for name in row[1:]}
+
+
+def _install_needed(packages: Sequence[str]) -> None:
+    """Go on without keepalived, so that a host without a package mirror can be upgraded."""
+    try:
+        install_packages(packages)
+    except FailedPrecondition:
+        if needed := [name for name in packages if name != "keepalived"]:
+            install_packages(needed)
+        print(
+            "shoal: apt-get could not install keepalived, which only a floating IP needs."
+            f" Before you use one, run `{INSTALL_COMMAND}`",
+            file=sys.stderr,
+        )
 
 
 def install_packages(packages: Sequence[str]) -> None:
