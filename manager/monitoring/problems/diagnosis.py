@@ -22,7 +22,7 @@ from manager.monitoring.problems.dns_records import dns_problems
 from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
-from manager.monitoring.problems.floating_ip import floating_ip_problems
+from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
 from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
@@ -55,7 +55,10 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         if hosts.disk_fullness(usage) >= hosts.DISK_WARNING
     }
     troubles = [
-        found for standing in standings if (found := trouble_of_service(standing, facts))
+        found
+        for standing in standings
+        if not is_paused_keepalived(view, standing.service)
+        if (found := trouble_of_service(standing, facts))
     ]
     by_host, by_id = _by_cause(troubles, [*lost, *planned], filling)
     full = {node.id for node, usage in filling.values() if usage.is_disk_full}

@@ -5,7 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.ingress.floating_ip.service import keepalived_service
+from manager.ingress.floating_ip.service import address_of, is_restored, keepalived_service
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
 from manager.view import View, floating_ip_of, has_mesh
@@ -17,6 +17,7 @@ from shoal.model.ingress.floating_ip import (
     FloatingNode,
     Role,
 )
+from shoal.model.objects import Service
 
 _START = timedelta(seconds=30)
 _NAMED = 5
@@ -76,6 +77,11 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
             *_notes(waiting),
             _path_advice(view),
         )
+
+
+def is_paused_keepalived(view: View, service: Service) -> bool:
+    """Whether a service lacks tasks only for the pause, which has a problem of its own."""
+    return bool(address_of(service.spec)) and is_restored(view)
 
 
 def _has_no_holder(view: View, status: FloatingIPStatus, now: datetime) -> bool:

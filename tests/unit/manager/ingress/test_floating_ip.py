@@ -22,8 +22,10 @@ from manager.ingress.floating_ip.service import (
 from manager.ingress.floating_ip.status import floating_status
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_spec
+from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.floating_ip import floating_ip_problems
+from manager.monitoring.problems.service_state import standing_of
 from manager.store.codec import encode
 from manager.store.commit import Commit
 from manager.store.keys import describe_key
@@ -169,6 +171,17 @@ def test_restore_pauses_the_address_but_keeps_its_service() -> None:
     (problem,) = floating_ip_problems(view, facts)
     assert "paused after a restore" in problem.title
     assert problem.actions[0].command == "shoal ingress on"
+
+
+def test_paused_keepalived_is_not_also_a_service_that_is_down() -> None:
+    def services(record: FloatingIP) -> set[str]:
+        task = make_task("k", KEEPALIVED, node="a", slot=0, state=TaskState.STARTING, err="no")
+        view, facts = tables(record, PROXY, KEEPALIVED, A, task), Facts(now=at(600))
+        problems = diagnose(view, [standing_of(view, KEEPALIVED)], facts)
+        return {name for problem in problems for name in problem.services}
+
+    assert FLOATING_SERVICE in services(RECORD)
+    assert FLOATING_SERVICE not in services(replace(RECORD, is_restored=True))
 
 
 def report(role: Role, seconds: float = 60, **more: Any) -> FloatingReport:
