@@ -24,6 +24,13 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
 ]
 
+_OLD_KEEPALIVED = """
+test ! -e /usr/sbin/keepalived; mkdir /etc/keepalived
+echo 'global_defs {}' >/etc/keepalived/keepalived.conf
+"""
+"""A configuration from earlier use, with which the new dependency would start its unit."""
+_KEEPALIVED_STATE = "systemctl is-active keepalived || systemctl is-enabled keepalived || true"
+
 
 def released_package(commit: str) -> Path:
     """Build a release's package with its own `scripts/dist`, once."""
@@ -59,7 +66,11 @@ def test_0_2_upgrades_directly_and_returns_through_0_3(host, package, tmp_path) 
     laptop = Laptop(tmp_path / "laptop")
     laptop.add_system("m1", host)
     upgrade = "cluster", "upgrade", "m1", "--package", package
+    host.run(_OLD_KEEPALIVED)
     said = laptop.shoal(*upgrade)
+    assert (
+        host.run(f"test -x /usr/sbin/keepalived; {_KEEPALIVED_STATE}") == "inactive\ndisabled"
+    )
     assert said.index("downgrade to 0.3.0 first") < said.index("Uploading")
     check_runs(__version__)
     assert "downgrade all nodes to 0.3.0 first" in host.run(f"! {install('0.2.0')}")

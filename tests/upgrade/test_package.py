@@ -2,15 +2,20 @@
 
 import json
 import os
+import re
 from io import BytesIO
 from pathlib import Path
 from zipfile import ZipFile
 
+import msgspec
 import pytest
 
+from manager.ingress.dns import zone_jobs
+from manager.ingress.dns.settings import Access
 from shoal import __version__
 from shoal.cli.cluster.package_files import read_package
 from shoal.common.host.own_files import pack_wheel, source_digest
+from shoal.model.api.dns import Provider
 from tests.e2e.cluster import ROOT, build_images
 from tests.packages import deletion_command, native_package
 from tests.scratch_system import ScratchSystem, connect, scratch_system
@@ -23,6 +28,7 @@ pytestmark = [
     pytest.mark.skipif(os.geteuid() != 0, reason="needs root for namespaces"),
 ]
 
+_DNS_PROGRAM = "/usr/lib/shoal/current/bin/python -P -W ignore -m manager.ingress.dns.program"
 _MAKE_BARE = """
 rm -rf /etc/shoal /etc/systemd/system/shoal.* /etc/dpkg/dpkg.cfg.d /usr/local/bin/*
 rm -f /usr/{bin,sbin}/{docker,dockerd,etcd}
@@ -58,6 +64,17 @@ def check_manuals(system: ScratchSystem) -> None:
     assert completed == "finish"
     system.run("grep -q store-quota /usr/share/zsh/vendor-completions/_shoal")
     system.run("grep -q store-quota /usr/share/fish/vendor_completions.d/shoal.fish")
+
+
+def check_dns_providers(system: ScratchSystem) -> None:
+    """Each provider is loaded, and gets as far as connecting to a closed port."""
+    for provider in Provider:
+        server = "127.0.0.1:1" if provider is Provider.RFC2136 else "http://127.0.0.1:1"
+        key = "hmac-sha256:shoal:c2VjcmV0"
+        access = Access(zone="example.com", provider=provider, server=server, credential=key)
+        order = msgspec.json.encode(zone_jobs.Order(access, zone_jobs.Test())).decode()
+        said = system.run(f"echo '{order}' | {_DNS_PROGRAM}")
+        assert re.search("refused|retries", json.loads(said)["error"]), said
 
 
 def check_directories_of_plugins(system: ScratchSystem) -> None:
@@ -102,6 +119,7 @@ def test_package_installs_runs_a_service_and_purges_cleanly(tmp_path: Path) -> N
         system.bring(package, ROOT / "build/images/busybox-latest.tar")
         system.run(f"{_MAKE_BARE}\ndpkg --no-triggers -i {package.name}")
         check_manuals(system)
+        check_dns_providers(system)
         start_host(system)
         system.run("docker swarm init; docker load -i busybox-latest.tar")
         volume = "--mount source=kept,target=/kept"
