@@ -91,7 +91,7 @@ class Description(NamedTuple):
     detail: str = ""
 
 
-_BOOKKEEPING = (
+_NOT_LOGGED = (
     *(Task, AppPlacement, PortAddresses, ServiceVersion),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale),
     *(AppBinds, AddressPlan, AppEdits, AppOrigin),
@@ -108,7 +108,7 @@ _BOOKKEEPING = (
 def describe(view: Tables, group: Group) -> Iterator[Description]:
     """Describe each user-visible change; `view` is the state before."""
     for change in group.changes:
-        if isinstance(after := change.object, _BOOKKEEPING):
+        if isinstance(after := change.object, _NOT_LOGGED):
             continue
         match after:
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():
