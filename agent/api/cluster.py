@@ -291,7 +291,7 @@ class ClusterGateway:
                     else error,
                 }
             )
-        if section["Error"].startswith((IS_COPY, MAY_BE_COPY)):
+        if section.get("Error", "").startswith((IS_COPY, MAY_BE_COPY)):
             return ClusterInfo(section)
         if not section["ControlAvailable"]:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])

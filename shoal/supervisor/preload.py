@@ -56,6 +56,7 @@ SHARED_MODULES = (
     "shoal.model.api.host_usage",
     "shoal.model.api.metrics",
     "shoal.model.api.quorum",
+    "shoal.model.api.reboots",
     "shoal.model.api.repositories",
     "shoal.model.api.self_test",
     "shoal.model.capabilities",
@@ -95,6 +96,7 @@ SHARED_MODULES = (
     "shoal.model.ingress.port_readiness",
     "shoal.model.sidecars",
     "shoal.model.shutdowns",
+    "shoal.model.node_identity",
 )
 """Modules whose imports cover everything that both agent and manager need."""
 

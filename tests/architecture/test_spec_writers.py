@@ -42,6 +42,7 @@ OTHERS = {
     "it is part of an Engine API update": ("apps/rollout/scaling.py:client_update",),
     "the spec is that of a node, a network, the cluster, a schedule, a step or a backup": (
         "api/live/drain_forecast.py:drain_forecast",
+        "api/live/label_forecast.py:label_warnings",
         "apps/rollout/service_rollout.py:_follow_conversion",
         "apps/specs/shared_objects.py:network_changes",
         "backup/apps/intent.py:fitted",
