@@ -6,12 +6,16 @@ effect, as with SIGKILL.
 
 import asyncio
 import random
+import zlib
 from collections.abc import Sequence
 from functools import partial
+from ipaddress import IPv4Address
 
 from msgspec.structs import replace
 
 from manager.control.operations import RandomSources
+from manager.dispatcher.assignment_sender import Write
+from manager.dispatcher.service import Requests
 from manager.membership.port_probe import is_host_up, is_listening
 from manager.orchestration.control_loop.loop import Row
 from manager.store.election import Candidate
@@ -83,4 +87,9 @@ class Manager(ManagerParts):
         async with asyncio.TaskGroup() as group:
             await self.load(group)
             self.start(group)
-            self._network.listen(self.node, self.dispatcher.serve_agent)
+            self._network.listen(self.node, self._serve_agent)
+
+    async def _serve_agent(self, node: NodeID, requests: Requests, write: Write) -> None:
+        """Hosts have names for addresses, but a reboot is recognized by its IP address."""
+        source = IPv4Address(0x0A000000 | zlib.crc32(node.encode()) & 0xFFFFFF)
+        await self.dispatcher.serve_agent(node, requests, write, str(source))
