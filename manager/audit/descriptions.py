@@ -92,7 +92,7 @@ class Description(NamedTuple):
 
 
 _NOT_LOGGED = (
-    *(Task, AppPlacement, PortAddresses, ServiceVersion),
+    *(AppPlacement, PortAddresses),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale),
     *(AppBinds, AddressPlan, AppEdits, AppOrigin),
     *(RebalancedServices, AppRollout, AppLedger, RolloutCheck),
@@ -111,6 +111,8 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
         if isinstance(after := change.object, _NOT_LOGGED):
             continue
         match after:
+            case Task() | ServiceVersion():
+                continue
             case LastBackup() | VolumeBackupRecord() | AppRestore() | RestoreTestRecord():
                 yield _of_backup(after)
             case VolumeHold() | VolumeRequest() | UnfinishedRestore():
