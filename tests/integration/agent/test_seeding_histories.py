@@ -102,6 +102,10 @@ class History:
         with suppress(Cancelled):
             await host.start(host.seed(tracked, untracked))
         host.on_step = lambda: None
+        if crash_at is not None:  # it may fall between removing a file and making its directory
+            directories = {d for path in tracked for d in with_parents(parent_of(path))}
+            gone = {p for p in directories if not (host.root / p).exists()}
+            before = {p: content for p, content in before.items() if p not in gone}
         self.check_writes(before)
         if crash_at is not None:
             host.restart()
