@@ -43,6 +43,7 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
+from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
@@ -153,6 +154,8 @@ KINDS = (
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
     Kind(AppImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(AppRestore, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(ReviewApp, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(UnfinishedRestore, Owner.APP, Lifetime.OWNER, affects_plans=False),
     Kind(ComposeFiles, Owner.SERVICE, Lifetime.CUSTOM, prefix=service_owner("")),
     Kind(ServiceStop, Owner.SERVICE, Lifetime.CUSTOM),

@@ -36,9 +36,10 @@ class Capability(Enum):
     DNS_RECORDS = "0.4", "shoal dns"
     FILE_EDITS = "0.4", "updating untracked files in a volume that the app has written to"
     FLOATING_IP = "0.4", "a floating IP"
-
     FRONT_PROXIES = "0.4", "a proxy in front of the ingress"
+    GIT_SOURCES = "0.4", "shoal git"
     RESTORE_TESTS = "0.4", "a restore test"
+    REVIEW_APPS = "0.4", "a review app"
     ROLLING_REBOOT = "0.4", "a rolling reboot"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"
 

@@ -1,11 +1,11 @@
 """All declared routes, for code that checks a request which another program will handle."""
 
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api import docker_routes, git_routes, shoal_routes
 from shoal.model.api.route import ADMIN, Route, RouteIndex
 
 ROUTES = RouteIndex(
     route
-    for module in (docker_routes, shoal_routes)
+    for module in (docker_routes, shoal_routes, git_routes)
     for route in vars(module).values()
     if isinstance(route, Route)
 )

@@ -1,0 +1,15 @@
+"""The routes of git sources and review apps. `route.Route` explains the arguments."""
+
+from shoal.model.api.route import ADMIN, DEPLOYER, VIEWER, Route, Scope
+
+SOURCE_LIST = Route("GET", "/shoal/v1/git", VIEWER, scope=Scope.HANDLER, feature="git")
+SOURCE_STATUS = Route("GET", "/shoal/v1/apps/{app}/git", VIEWER, feature="git")
+SOURCE_SET = Route("PUT", "/shoal/v1/apps/{app}/git", ADMIN, feature="git")
+SOURCE_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}/git", ADMIN, feature="git")
+SOURCE_SYNC = Route("POST", "/shoal/v1/apps/{app}/git/sync", ADMIN, feature="git")
+SOURCE_LOG = Route("GET", "/shoal/v1/apps/{app}/git/log", DEPLOYER, stream=True, feature="git")
+
+REVIEW_LIST = Route("GET", "/shoal/v1/apps/{app}/reviews", VIEWER, feature="reviews")
+REVIEW_CLAIM = Route("POST", "/shoal/v1/apps/{app}/reviews", DEPLOYER, feature="reviews")
+
+GIT_JOB = Route("POST", "/shoal/git-jobs", ADMIN, stream=True, audit=None, feature="git jobs")

@@ -1,0 +1,1 @@
+"""Deploys from git, and review apps: records, jobs and rules. Pure."""

@@ -1,0 +1,139 @@
+"""The jobs that the leader gives its agent with `POST /shoal/git-jobs`, and their events.
+
+A job runs without privileges, and ends when the leader disconnects.
+"""
+
+from datetime import datetime
+
+from msgspec import Struct
+from typing_extensions import override
+
+from shoal.model.apps.records import Commit
+from shoal.model.apps.risks import RiskyChange
+
+
+class Remote(Struct, frozen=True, kw_only=True):
+    """A repository and how to log in to it.
+
+    Attributes:
+        url: SSH or HTTP(S), without a password.
+        private_key: the deploy key, in OpenSSH's format.
+        host_keys: the server's pinned keys, each as `TYPE BASE64`.
+        username: for HTTPS, with `password`.
+        ca: PEM certificates to trust for HTTPS, besides those of the host.
+    """
+
+    url: str
+    private_key: str = ""
+    host_keys: tuple[str, ...] = ()
+    username: str = ""
+    password: str = ""
+    ca: str = ""
+
+    @override
+    def __repr__(self) -> str:
+        return f"Remote({self.url})"
+
+
+class ScanHostKeys(Struct, frozen=True, tag="scan"):
+    """Asks an SSH server for its keys."""
+
+
+class ListBranches(Struct, frozen=True, tag="list"):
+    """Lists all branches."""
+
+
+class DeployCommit(Struct, frozen=True, kw_only=True, tag="deploy"):
+    """Fetches a commit, and runs `shoal deploy` in it.
+
+    Attributes:
+        review: the name for `--review`; empty for the app itself.
+        path: the project's directory in the repository.
+        request_id: that of the deploy request, so that a repeated job makes no second release.
+        confirmed: the risky changes that an admin has accepted. Any other stops the deploy.
+    """
+
+    app: str
+    branch: str
+    commit: str
+    token: str
+    request_id: str
+    review: str = ""
+    path: str = ""
+    files: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
+    domains: tuple[str, ...] = ()
+    pull: bool = False
+    confirmed: tuple[str, ...] = ()
+
+    @override
+    def __repr__(self) -> str:
+        return f"DeployCommit({self.app}, {self.commit})"
+
+
+class GitJob(Struct, frozen=True):
+    """The request."""
+
+    remote: Remote
+    work: ScanHostKeys | ListBranches | DeployCommit
+
+
+class HostKeys(Struct, frozen=True, tag="host-keys"):
+    """The result of `ScanHostKeys`."""
+
+    keys: tuple[str, ...]
+
+
+class Branches(Struct, frozen=True, tag="branches"):
+    """A complete listing: commit IDs by branch, and the branch that `HEAD` names, if any."""
+
+    heads: dict[str, str]
+    default: str = ""
+
+
+class Deployed(Struct, frozen=True, kw_only=True, tag="deployed"):
+    """The deploy has succeeded. `changed` is false if it had nothing to do."""
+
+    changed: bool
+    summary: str
+
+
+class Unconfirmed(Struct, frozen=True, tag="unconfirmed"):
+    """Nothing was changed. These are all risks of the plan, also those already accepted."""
+
+    risks: tuple[RiskyChange, ...]
+
+
+class Failed(Struct, frozen=True, kw_only=True, tag="failed"):
+    """The job has failed.
+
+    Attributes:
+        is_temporary: the commit is not at fault, as when a server was not reached.
+        is_denied: the server has refused the credential, or knows no such repository.
+    """
+
+    message: str
+    is_temporary: bool = False
+    is_denied: bool = False
+
+
+GitResult = HostKeys | Branches | Deployed | Unconfirmed | Failed
+
+
+class LogLine(Struct, frozen=True):
+    """A line of a job's output: printable, and without credentials."""
+
+    time: datetime
+    text: str
+
+
+class GitEvent(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One line of the response. An empty one is a heartbeat; `result` comes last.
+
+    Attributes:
+        commit: sent once the commit is fetched.
+    """
+
+    lines: tuple[LogLine, ...] = ()
+    commit: Commit | None = None
+    result: GitResult | None = None
