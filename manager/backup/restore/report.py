@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from manager.backup.images.status import needed_images, owners_of, stored_digests, without_copy
-from manager.backup.restore import anonymous_volumes
+from manager.backup.restore import anonymous_volumes, pauses
 from manager.backup.restore.node_records import States
 from manager.backup.restore.volumes import lost_disk
 from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
@@ -11,8 +11,6 @@ from manager.view import View, has_mesh, is_returning
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
 from shoal.model.ids import NodeID
-from shoal.model.ingress.floating_ip import FloatingIP
-from shoal.model.reboots import RebootSchedule
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
@@ -63,7 +61,7 @@ def notes(
             for task in view.tasks_of_service(service.id)
             if task.wanted and not task.ended and OutdatedTasks(view, service).includes(task)
         ),
-        **_about_paused_work(view),
+        **pauses.notes(view),
         "not in the backup; their containers are removed, their volumes stay": (
             task.service_name for task in found if view.service(task.service_id) is None
         ),
@@ -88,17 +86,6 @@ def notes(
             "autolock is on, with the unlock key from the time of the backup: see"
             " `docker swarm unlock-key`"
         )
-
-
-def _about_paused_work(view: View) -> dict[str, Iterable[str]]:
-    return {
-        "floating IP, whose keepalived starts on no further node until `shoal ingress on`": (
-            record.address for record in view.all_keyed(FloatingIP) if record.is_restored
-        ),
-        "scheduled reboots are paused in case the old cluster runs; to resume them, run": (
-            schedule.command for schedule in view.all_keyed(RebootSchedule)
-        ),
-    }
 
 
 def _about_images(view: View, states: States) -> dict[str, Iterable[str]]:

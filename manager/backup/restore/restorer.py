@@ -16,6 +16,7 @@ from manager.backup.restore import (
     conflicts,
     mesh_members,
     node_records,
+    pauses,
     report,
     separation,
     volumes,
@@ -30,8 +31,6 @@ from manager.backup.verification import checked_snapshot
 from manager.backup.volumes.restore_plan import check_request
 from manager.ca.authorities import Authorities
 from manager.ca.authority import Subject
-from manager.ingress.dns.zones import pause_after_restore, restore_notes
-from manager.ingress.floating_ip.service import pause_floating_ip
 from manager.membership.etcd_member import EtcdHost, EtcdMember, manager_info
 from manager.membership.secret_files import ManagerFiles
 from manager.mesh.admission import initial_records
@@ -58,11 +57,10 @@ from shoal.common.pki.identity import Identity, IdentityStore, identity_of
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import Contents, HostState, RestoreReport
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo, Node
-from shoal.model.reboots import RebootSchedule
 from shoal.model.recreation import Origin
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.spec.node import NodeSpec
@@ -106,15 +104,10 @@ def steps(
         lambda view: anonymous_volumes.claim_missing(view, states, now),
         lambda view: volumes.record_marks(view, states, now),
         lambda view: volumes.correct_volume_reports(view, states),
-        pause_floating_ip,
         lambda view: node_records.end_past_drains(view, known),
-        lambda view: (
-            Update(replace(schedule, is_restored=True, updated_at=now))
-            for schedule in view.all_keyed(RebootSchedule)
-        ),
         lambda view: map(Delete, view.all_keyed(VolumeHold)),
         lambda view: map(Delete, view.all_keyed(VolumeRequest)),
-        lambda view: pause_after_restore(view, now),
+        lambda view: pauses.pause(view, now),
         waivers.grant,
     )
 
@@ -185,10 +178,7 @@ class Restorer(Struct, frozen=True):
             node_id=me,
             incarnation=incarnation,
             kept_tasks=report.kept_tasks(view, states),
-            notes=(
-                *report.notes(backup, view, me, states, survey.failures),
-                *restore_notes(view),
-            ),
+            notes=tuple(report.notes(backup, view, me, states, survey.failures)),
         )
         return Restored(survey.identity, frozenset(survey.states), frozenset(survivors), result)
 

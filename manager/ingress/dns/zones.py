@@ -1,12 +1,8 @@
 """Finds the zone of a name, and says whether Shoal may write to it. Pure."""
 
 from collections.abc import Iterator
-from datetime import datetime
-
-from msgspec.structs import replace
 
 from manager.view import View, awaits_take_over
-from shoal.model.changes import Change, Delete, Update
 from shoal.model.ingress.dns_records import (
     ADDRESSES,
     DnsAddresses,
@@ -35,22 +31,6 @@ def why_paused(view: View, zone: DnsZone) -> str:
     if awaits_take_over(view):
         return UNTIL_TAKE_OVER
     return f"paused until `{RESUME_COMMAND}`" if zone.is_paused else ""
-
-
-def pause_after_restore(view: View, now: datetime) -> Iterator[Change]:
-    """A restore may be a drill, which must not take the visitors of the running cluster."""
-    yield from map(Delete, view.all_keyed(DnsAddresses))
-    for zone in view.all_keyed(DnsZone):
-        if not zone.is_paused:
-            yield Update(replace(zone, is_paused=True, is_restored=True, updated_at=now))
-
-
-def restore_notes(view: View) -> Iterator[str]:
-    if zones := [zone.name for zone in view.all_keyed(DnsZone) if zone.is_restored]:
-        yield (
-            f"DNS zones, paused until `{RESUME_COMMAND}` in case the old cluster still runs:"
-            f" {', '.join(zones)}"
-        )
 
 
 def managed_names(view: View) -> Iterator[tuple[DnsZone, DnsName]]:

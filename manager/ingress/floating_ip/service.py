@@ -1,14 +1,12 @@
 """The global service that runs keepalived, and the plan that its nodes get. Pure."""
 
-from collections.abc import Iterator
-
 import msgspec
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
 from manager.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload
-from shoal.model.changes import Change, Event, Update
+from shoal.model.changes import Event
 from shoal.model.container import Mount
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ids import NodeID
@@ -73,12 +71,6 @@ def keepalived_service(view: View) -> Service | None:
 
 def is_restored(view: View) -> bool:
     return any(record.is_restored for record in view.all_keyed(FloatingIP))
-
-
-def pause_floating_ip(view: View) -> Iterator[Change]:
-    """A step of a restore, which may be a drill beside the running cluster."""
-    for record in view.all_keyed(FloatingIP):
-        yield Update(replace(record, is_restored=True))
 
 
 def candidates(view: View, address: str) -> list[Node]:

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.restore import pauses
 from manager.backup.take_over import paused_work
 from manager.control.floating_ip import FloatingService
 from manager.ingress.dns_check import dns_check
@@ -17,7 +18,6 @@ from manager.ingress.floating_ip.service import (
     floating_plan,
     keepalived_service,
     keepalived_spec,
-    pause_floating_ip,
 )
 from manager.ingress.floating_ip.status import floating_status
 from manager.ingress.status import ingress_status
@@ -48,7 +48,7 @@ from shoal.model.ingress.floating_ip import (
     check_floating_address,
 )
 from shoal.model.ingress.settings import SETTINGS
-from shoal.model.objects import Node, NodeReport, StoredObject
+from shoal.model.objects import EPOCH, Node, NodeReport, StoredObject
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import NodeState, TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
@@ -163,7 +163,7 @@ def test_advice_and_checks_name_the_floating_ip_instead_of_the_nodes() -> None:
 
 def test_restore_pauses_the_address_but_keeps_its_service() -> None:
     view = tables(RECORD, PROXY, KEEPALIVED, A)
-    for change in list(pause_floating_ip(view)):
+    for change in list(pauses.pause(view, EPOCH)):
         view.put(change.object)
     plan = floating_plan(view, A.id)
     assert (plan.address, plan.is_restored) == (ADDRESS, True)

@@ -8,11 +8,11 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.restore import pauses
 from manager.backup.take_over import paused_work
 from manager.ingress.dns.presence import DnsPresence, dns_presence
 from manager.ingress.dns.zone_edits import Edit, RecordSet
 from manager.ingress.dns.zone_jobs import ProviderFailed
-from manager.ingress.dns.zones import pause_after_restore
 from shoal.model.api.dns import RemovalRequest
 from shoal.model.changes import Delete, Update
 from shoal.model.errors import AlreadyExists, FailedPrecondition
@@ -258,7 +258,7 @@ async def test_paused_zone_is_not_written(cluster: DnsCluster, cause: str) -> No
     if cause == "admin":
         await cluster.admin.pause((), is_paused=True)
     elif cause == "restore":
-        await cluster.manager.write(*pause_after_restore(memory, now))
+        await cluster.manager.write(*pauses.pause(memory, now))
     else:
         pending = PendingTakeOver(id=PendingTakeOver.id_for(PENDING), backup_taken_at=now)
         await cluster.manager.create(pending)
