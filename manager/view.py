@@ -15,6 +15,7 @@ from msgspec import field
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import Mode, mode_of
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import SETTINGS
@@ -261,6 +262,11 @@ def is_stopped(view: View, service: Service) -> bool:
     """Whether `shoal app stop` keeps the service without tasks."""
     record = view.keyed(ServiceStop, service.id)
     return record is not None and record.spec_version == service.spec_version
+
+
+def reviews_of(view: View, app: str) -> list[ReviewApp]:
+    """Return an app's review apps, also those that are being removed."""
+    return [review for review in view.all_keyed(ReviewApp) if review.app == app]
 
 
 def awaits_take_over(view: View) -> bool:

@@ -4,6 +4,8 @@ import hashlib
 import re
 from datetime import datetime, timedelta
 
+from shoal.model.errors import InvalidArgument
+from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.objects import KeyedObject
 
 DEFAULT_LIMIT = 5
@@ -11,6 +13,8 @@ LIFETIME = timedelta(days=14)
 _NAME_LENGTH = 40
 """Leaves room for a service's name, both in a DNS label and in `APP_SERVICE`."""
 _HASH_LENGTH = 6
+_MAX_NAME = 255
+_MAX_DOMAIN = 253 - 64
 
 
 class ReviewSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -28,6 +32,7 @@ class ReviewApp(KeyedObject, frozen=True, kw_only=True, gc=False):
     Attributes:
         app: the app of which it is a copy.
         name: the branch, or the name given to `--review`.
+        domain: the review domain at its last deploy.
         expires: None while a git source owns it.
         is_ending: the leader removes it with its data, and this record last.
     """
@@ -36,8 +41,35 @@ class ReviewApp(KeyedObject, frozen=True, kw_only=True, gc=False):
 
     app: str
     name: str
+    domain: str = ""
     expires: datetime | None = None
     is_ending: bool = False
+
+    @property
+    def own_name(self) -> str:
+        return self.id.partition("/")[2]
+
+
+def check_review_name(name: str) -> None:
+    if not (name.strip() and name.isprintable() and len(name) <= _MAX_NAME):
+        raise InvalidArgument(
+            f"a review app's name has 1 to {_MAX_NAME} printable characters, such as pr-42"
+        )
+
+
+def parse_review_domain(text: str) -> str:
+    """Normalize a review domain, which may be typed as its wildcard.
+
+    >>> parse_review_domain("*.Review.example.com")
+    'review.example.com'
+    """
+    try:
+        domain = parse_domain(text).removeprefix("*.")
+    except ValueError as error:
+        raise InvalidArgument(f"--review-domain: {error}") from error
+    if len(domain) > _MAX_DOMAIN:
+        raise InvalidArgument(f"--review-domain may have at most {_MAX_DOMAIN} characters")
+    return domain
 
 
 def review_app_name(app: str, name: str) -> str:

@@ -1,0 +1,1 @@
+"""Review apps: copies of an app for a branch, and their removal."""
