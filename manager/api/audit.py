@@ -49,9 +49,7 @@ class AuditHandlers:
                 async with turns:
                     more = await self._of_host(node, target)
             except ClusterError as error:
-                warnings.append(
-                    f"the actions on {node.hostname or node.id} are missing: {error}"
-                )
+                warnings.append(f"the actions on {node.name} are missing: {error}")
             else:
                 entries[:] = selection.newest([*entries, *more])
 

@@ -92,7 +92,7 @@ class ContainerHandlers:
         operations = self._backend.operations
         target = build_target(f"/{route}", name_or_id, "json")
         silent = {
-            node.id: node.hostname or node.id
+            node.id: node.name
             for node in operations.memory.nodes()
             if node.state is NodeState.READY and node.id != operations.me
         }

@@ -13,7 +13,6 @@ from manager.access.app_views import visible_volumes
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import ask_node, read_inventory
 from manager.control.wait_until import wait_until
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.replicated_volumes import exists, replicated
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.replication import conversion, roles
@@ -122,7 +121,7 @@ class ReplicatedVolumeHandlers:
 
     async def _inspect(self, name: str, node: Node) -> conversion.PlainVolume:
         if not (await self._unused_by_containers(name, node)).exists:
-            raise NotFound(f"there is no volume {name} on {name_of(node)}")
+            raise NotFound(f"there is no volume {name} on {node.name}")
         return await self._get(node, build_target("/volumes", name), conversion.PlainVolume)
 
     async def _check_containers(self, names: tuple[str, ...]) -> None:
@@ -139,8 +138,7 @@ class ReplicatedVolumeHandlers:
         for user in use.users:
             if not user.service:
                 raise FailedPrecondition(
-                    f"container {user.name} uses volume {name} on {name_of(node)}: stop it"
-                    " first"
+                    f"container {user.name} uses volume {name} on {node.name}: stop it first"
                 )
         return use
 

@@ -70,7 +70,7 @@ class UpgradeHandlers:
             host = await self._queries.read_or_none(node.id, target, releases.HostRelease)
         return NodeRelease(
             id=node.id,
-            hostname=node.hostname or node.id,
+            hostname=node.name,
             is_manager=may_write(node),
             version=version or "",
             member=host.member if host else None,

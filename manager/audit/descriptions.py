@@ -138,7 +138,7 @@ def _subject(
         case Cluster():
             return "swarm", ""
         case Node():
-            return "node", stored.hostname or stored.id
+            return "node", stored.name
         case Service():
             return "service", stored.spec.name
         case Certificate():

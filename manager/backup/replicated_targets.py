@@ -3,7 +3,6 @@
 from collections.abc import Collection
 from shlex import quote
 
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
@@ -13,7 +12,7 @@ from shoal.model.replication.records import ReplicatedVolume
 def primary_name(view: View, volume: ReplicatedVolume) -> str:
     primary = volume.record.primary
     node = view.node(primary)
-    return name_of(node) if node is not None else volume.hostnames.get(primary, primary)
+    return node.name if node is not None else volume.hostnames.get(primary, primary)
 
 
 def check_only_primary(view: View, name: str, nodes: Collection[NodeID]) -> None:

@@ -4,7 +4,6 @@ from shlex import quote
 
 from manager.backup.replicated_targets import why_not_restored
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, primary_of
@@ -54,7 +53,5 @@ def restore_target(view: View, volume: str, me: NodeID) -> RestoreTarget:
     if excluded := excluded_by(node):
         obstacle = excluded[0]
     elif services and not accepts_new_tasks(node):
-        obstacle = (
-            f"that node accepts no tasks: run `shoal node activate {quote(name_of(node))}`"
-        )
-    return RestoreTarget(node_id=node.id, hostname=name_of(node), obstacle=obstacle)
+        obstacle = f"that node accepts no tasks: run `shoal node activate {quote(node.name)}`"
+    return RestoreTarget(node_id=node.id, hostname=node.name, obstacle=obstacle)

@@ -77,7 +77,7 @@ def _definitions(view: View) -> dict[str, object]:
     cluster = view.cluster()
     return {
         "cluster settings": cluster.spec if cluster is not None else None,
-        **{f"node {node.hostname or node.id}": (node.id, node.spec) for node in view.nodes()},
+        **{f"node {node.name}": (node.id, node.spec) for node in view.nodes()},
         **{
             f"service {service.spec.name}": (service.id, service.spec)
             for service in view.services()

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from manager.backup.replicated_targets import check_only_primary
 from manager.control.lookup import find_node
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler import outdated_copies
 from manager.orchestration.scheduler.anonymous_volumes import replacing
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
@@ -63,7 +62,7 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
             late = list(_late(view, volume, node.id, claims))
             yield VolumePlace(
                 node_id=node.id,
-                hostname=name_of(node),
+                hostname=node.name,
                 is_claimed=bool(claims) or node.id in anonymous,
                 waiting=tuple(
                     f"{task.service_spec.name}: {task.status.err or task.status.message}"
@@ -189,7 +188,7 @@ def _check_host_paths(view: View, task: Task, target: Node) -> None:
         if pinned_node(view, spec, pin) != target.id:
             raise FailedPrecondition(
                 f"service {spec.name} is pinned by the host path {pin.path}, which this command"
-                f" does not copy. Scale it to 0, copy that path to {name_of(target)} (rsync -a)"
+                f" does not copy. Scale it to 0, copy that path to {target.name} (rsync -a)"
                 " and move the volumes; before you scale it up, run:"
                 f" {leave_command(spec, pin)}"
             )
@@ -202,7 +201,7 @@ def _is_only_on(view: View, volume: str, target: NodeID, source: NodeID) -> bool
 
 
 def _check_target(view: View, volumes: tuple[str, ...], source: Node, target: Node) -> None:
-    host = name_of(target)
+    host = target.name
     for claim in _claims(view, volumes, target.id):
         if view.service_named(claim.service) is not None:
             raise FailedPrecondition(
@@ -255,7 +254,7 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
     source = hold.source or _lost_host(view, hold)
     claims = _claims(view, hold.volumes, source)
     moved = (
-        Update(replace(claim, node_id=target.id, hostname=name_of(target))) for claim in claims
+        Update(replace(claim, node_id=target.id, hostname=target.name)) for claim in claims
     )
     anonymous = list(_anonymous_names(view, hold, target))
     followed = {name for _, names in anonymous for name in names.values()}
@@ -263,7 +262,7 @@ def finish(view: View, hold: VolumeHold, now: datetime) -> Group:
         copy
         for claim in claims
         if claim.volume not in followed  # `replacing` records those
-        for copy in outdated_copies.left_behind(claim, name_of(target), now)
+        for copy in outdated_copies.left_behind(claim, target.name, now)
     )
     # A task on a down node would keep running with the old copy when the node returns.
     stale = {task.id: task for task in users_of(view, hold.volumes, source)} if source else {}

@@ -176,7 +176,7 @@ def route_warnings(view: View, spec: NetworkSpec) -> list[str]:
     warnings = (
         sentence
         for node in view.nodes()
-        for sentence in found.of(node.routes, f"host {node.hostname or node.id}")
+        for sentence in found.of(node.routes, f"host {node.name}")
     )
     return list(islice(warnings, MAX_ROUTE_WARNINGS))
 

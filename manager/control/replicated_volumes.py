@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from manager.capabilities import has_capability
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import why_not_for_copies
 from manager.orchestration.scheduler.replicated_volumes import exists
@@ -71,9 +70,10 @@ def _old_managers(view: View) -> str:
     ]
     if not old:
         return ""
+    names = ", ".join(sorted(node.name for node in old))
     return (
         "replicated volumes need Shoal 0.3 on all managers: upgrade"
-        f" {', '.join(sorted(map(name_of, old)))}. If that is done, try again in a few seconds"
+        f" {names}. If that is done, try again in a few seconds"
     )
 
 
@@ -84,9 +84,9 @@ def _why_too_few_nodes(view: View, spec: ServiceSpec, new: list[str]) -> str:
     others = group_of(view, (mount.source for mount in mounts)).specs
     specs = [spec, *(other for other in others if other.name != spec.name)]
     by_reason: dict[str, list[str]] = {}
-    for node in sorted(view.nodes(), key=name_of):
+    for node in sorted(view.nodes(), key=lambda node: node.name):
         reason = why_not_for_copies(view, node, sizes, specs)
-        by_reason.setdefault(reason, []).append(name_of(node))
+        by_reason.setdefault(reason, []).append(node.name)
     if len(able := by_reason.pop("", [])) >= COPIES:
         return ""
     if not by_reason:

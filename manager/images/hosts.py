@@ -327,7 +327,7 @@ class ImageHosts:
     def silent_since(self, since: float) -> list[str]:
         """Return the names of the ready nodes whose query has failed since a monotonic time."""
         nodes = (self._view.node(node) for node, at in self._failed_at.items() if at >= since)
-        return sorted(n.hostname or n.id for n in nodes if n and n.state is NodeState.READY)
+        return sorted(n.name for n in nodes if n and n.state is NodeState.READY)
 
     def why_missing(self, reference: Reference) -> str:
         """Explain a missing image, naming unreachable nodes that may have it."""
@@ -348,7 +348,7 @@ class ImageHosts:
 
     @staticmethod
     def _unreachable(nodes: Iterable[Node]) -> str:
-        names = {n.hostname or n.id for n in nodes if n.state is not NodeState.READY}
+        names = {n.name for n in nodes if n.state is not NodeState.READY}
         return " and ".join(sorted(names))
 
     def _remember(self, copy: Copy) -> None:

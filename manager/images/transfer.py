@@ -91,9 +91,7 @@ class ImageTransfer:
             await response.raise_for_status()
             async for line in response.lines():
                 if error := msgspec.json.decode(line, type=_LoadMessage).error:
-                    raise FailedPrecondition(
-                        f"{node.hostname or node.id} cannot load the images: {error}"
-                    )
+                    raise FailedPrecondition(f"{node.name} cannot load the images: {error}")
 
     async def _copies(self, name: str) -> list[Copy]:
         """Return an image's copies, those of managers first."""

@@ -8,7 +8,6 @@ from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
 from manager.agents.node_queries import NodeQueries
 from manager.ingress.traefik_service import ingress_nodes
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.shoal_routes import CANARY_PROBE
 from shoal.model.errors import ClusterError, Unavailable
@@ -38,7 +37,7 @@ async def probe_sides(
             target = f"{CANARY_PROBE.path()}?{query}"
             return await queries.read(node.id, target, ProbeStatuses)
         except ClusterError as error:
-            reason = f"node {name_of(node)}: {error}"
+            reason = f"node {node.name}: {error}"
     raise Unavailable(f"cannot probe service {service.spec.name}: {reason}")
 
 
@@ -50,9 +49,7 @@ async def await_canary_routes(
     queries = NodeQueries(partial(get, agents), _SECONDS)
     async with asyncio.TaskGroup() as group:
         probes = {
-            name_of(node): group.create_task(
-                queries.read_or_none(node.id, target, ProbeStatuses)
-            )
+            node.name: group.create_task(queries.read_or_none(node.id, target, ProbeStatuses))
             for node in ingress_nodes(view)
         }
     return sorted(name for name, probe in probes.items() if probe.result() is None)

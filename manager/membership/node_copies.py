@@ -14,6 +14,7 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import has_mesh, incarnation_of
 from shoal.common.clock import Clock
+from shoal.common.host.config import host_and_port
 from shoal.model.changes import Group, Update
 from shoal.model.mesh import DEFAULT_MESH_PORT
 from shoal.model.node_identity import Claim, Machine, NodeHolder
@@ -84,9 +85,8 @@ class NodeCopies:
 
     async def _is_there(self, address: str) -> bool:
         """Whether the host is up and has not left; in a mesh its guards hide the agent."""
-        host = f"[{address}]" if ":" in address else address
-        agent = f"{host}:{self._agent_port}"
+        agent = host_and_port(address, self._agent_port)
         if not has_mesh(self._memory):
             return await self._is_listening(agent)
-        is_up = await self._answers(f"{host}:{DEFAULT_MESH_PORT}")
+        is_up = await self._answers(host_and_port(address, DEFAULT_MESH_PORT))
         return is_up and not await self._answers(agent)

@@ -12,7 +12,7 @@ from manager.ingress.traefik_service import ingress_nodes
 from manager.member_groups import groups_of_app
 from manager.monitoring.node_ties import NodeTies, Tie
 from manager.monitoring.problems.quorum import is_lost, quorum_of
-from manager.orchestration.orchestrator.slots import creation_order, name_of
+from manager.orchestration.orchestrator.slots import creation_order
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_groups import move_command
@@ -39,8 +39,8 @@ def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
     nodes = list(view.nodes())
     if len(nodes) == 1:
         yield NodeDependency(
-            node=name_of(nodes[0]),
-            effect=f"every app stops, because {name_of(nodes[0])} is the only node",
+            node=nodes[0].name,
+            effect=f"every app stops, because {nodes[0].name} is the only node",
             fix="run `shoal node add USER@HOST`",
         )
         return
@@ -49,15 +49,15 @@ def cluster_dependencies(view: View) -> Iterator[NodeDependency]:
     fix = _managers_fix(view)
     for node in _needed_managers(view):
         yield NodeDependency(
-            node=name_of(node),
-            effect=f"without the manager {name_of(node)}, nothing can be changed and no task"
+            node=node.name,
+            effect=f"without the manager {node.name}, nothing can be changed and no task"
             " is replaced",
             fix=f"{fix}, with `{command}`" if fix == _THREE_MANAGERS else fix,
         )
     if len(ingress := ingress_nodes(view)) == 1:
         yield NodeDependency(
-            node=name_of(ingress[0]),
-            effect=f"without {name_of(ingress[0])} no domain works, because only it runs the"
+            node=ingress[0].name,
+            effect=f"without {ingress[0].name} no domain works, because only it runs the"
             " ingress",
             fix="run the ingress on a second node; see `shoal ingress status`",
         )
@@ -71,7 +71,7 @@ def _managers_fix(view: View) -> str:
 def _needed_managers(view: View) -> list[Node]:
     managers = (node for node in view.nodes() if node.manager and not is_lost(node))
     needed = (node for node in managers if quorum_of(view, without={node.id}).spare < 0)
-    return sorted(needed, key=name_of)
+    return sorted(needed, key=lambda node: node.name)
 
 
 class _Loss(NamedTuple):
@@ -89,7 +89,7 @@ class AppDependencies:
         self._view = view
         self._ties = NodeTies(view)
         self._managers = {node.id for node in _needed_managers(view)}
-        self._names = {node.id: name_of(node) for node in view.nodes() if not is_lost(node)}
+        self._names = {node.id: node.name for node in view.nodes() if not is_lost(node)}
         self._is_cluster = sum(1 for _ in view.nodes()) > 1
 
     def of(self, app: str) -> list[NodeDependency]:

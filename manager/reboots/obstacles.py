@@ -15,7 +15,7 @@ from manager.apps.specs.readiness import (
 )
 from manager.backup.status import backup_status
 from manager.member_groups import group_of
-from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
+from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.replication.status import volume_statuses
 from manager.serving import gets_requests, is_down
 from manager.view import View, is_shutting_down
@@ -37,7 +37,7 @@ _NAMED = 5
 def before_moves(view: View, node: Node, presences: Presences, now: datetime) -> str:
     """Return what must happen before a node's tasks begin to move."""
     if is_shutting_down(view, node.id):
-        return f"node {name_of(node)}, which is shutting down"
+        return f"node {node.name}, which is shutting down"
     work = chain(_rollouts(view), failed_updates(view, node), _backups_and_restores(view, now))
     return before_order(view, node, presences, now) or next(work, "")
 
@@ -60,7 +60,7 @@ def is_up(node: Node) -> bool:
 
 def _absent_nodes(view: View, rebooting: NodeID) -> Iterator[str]:
     for node in view.nodes():
-        name = name_of(node)
+        name = node.name
         if node.id != rebooting and is_shutting_down(view, node.id):
             yield f"node {name}, which is shutting down or rebooting"
         elif is_down(node) or node.state is NodeState.UNKNOWN:
@@ -73,7 +73,7 @@ def _absent_nodes(view: View, rebooting: NodeID) -> Iterator[str]:
 
 def silent_manager(view: View, silent: Collection[NodeID]) -> str:
     """A node's agent is ready before its manager has caught up with the others."""
-    names = (name_of(node) for node in view.nodes() if node.id in silent)
+    names = (node.name for node in view.nodes() if node.id in silent)
     return next((f"the manager on {name}, which does not serve yet" for name in names), "")
 
 
@@ -125,7 +125,7 @@ def failed_updates(view: View, node: Node) -> Iterator[str]:
         if any(task.service_id == service.id and outdated.includes(task) for task in serving):
             yield (
                 f"a fix of service {service.spec.name}, whose update has failed: its working"
-                f" task on {name_of(node)} would get the failed version (see `shoal status`)"
+                f" task on {node.name} would get the failed version (see `shoal status`)"
             )
 
 

@@ -5,7 +5,6 @@ from datetime import datetime
 
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.specs.member_readiness import Presences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.reboots.obstacles import (
     before_moves,
     failed_updates,
@@ -43,7 +42,7 @@ def reboot_plan(
         planned.append(
             PlannedReboot(
                 id=node.id,
-                name=name_of(node),
+                name=node.name,
                 role="leader" if node.id == leader else node.spec.role,
                 needed=why_needed(today, node.id),
                 stops=tuple(service.spec.name for service in stops),
@@ -53,7 +52,7 @@ def reboot_plan(
         )
         warnings += _warnings(later, node)
         if node is not nodes[0]:
-            warnings += (f"{name_of(node)} waits for {w}" for w in failed_updates(today, node))
+            warnings += (f"{node.name} waits for {w}" for w in failed_updates(today, node))
     waits_for = before_moves(today, nodes[0], Presences(today), now) if nodes else ""
     return RebootPlan(
         nodes=tuple(planned), managers=managers, warnings=tuple(warnings), waits_for=waits_for
@@ -78,7 +77,7 @@ def _services_on(view: View, node: NodeID) -> list[Service]:
 
 
 def _warnings(later: View, node: Node) -> Iterator[str]:
-    name, staying = name_of(node), _services_on(later, node.id)
+    name, staying = node.name, _services_on(later, node.id)
     for group in groups_on(later, node.id):
         if len(set(group.services) - {s.spec.name for s in staying}) < group.majority:
             yield (

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from manager.capabilities import has_capability
 from manager.control.lookup import find_node
 from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View, incarnation_of, machine_of
 from shoal.model.api.reboots import RebootRequest
 from shoal.model.capabilities import Capability
@@ -58,7 +57,7 @@ def chosen_nodes(
     if selection is Selection.NAMED:
         nodes = list({node.id: node for node in (find_node(view, n) for n in names)}.values())
     else:
-        nodes = sorted(view.nodes(), key=name_of)
+        nodes = sorted(view.nodes(), key=lambda node: node.name)
     if selection is Selection.NEEDED:
         nodes = [node for node in nodes if why_needed(view, node.id)]
     return sorted(nodes, key=lambda node: rank(node, leader))
@@ -68,13 +67,13 @@ def refusal(view: View, nodes: Sequence[Node]) -> str:
     """Return why these nodes must not be rebooted, or "". Any manager may come to lead."""
     needed = Capability.ROLLING_REBOOT
     managers = [node for node in view.nodes() if node.manager is not None]
-    if old := {name_of(n) for n in (*managers, *nodes) if not has_capability(view, n, needed)}:
+    if old := {n.name for n in (*managers, *nodes) if not has_capability(view, n, needed)}:
         return (
             f"{needed.wording} needs Shoal {needed.since} on these nodes and on all managers:"
             f" upgrade {', '.join(sorted(old))}"
         )
     cluster = view.cluster()
-    locked = [name_of(node) for node in nodes if node.manager is not None]
+    locked = [node.name for node in nodes if node.manager is not None]
     if locked and cluster is not None and cluster.spec.encryption_config.auto_lock_managers:
         return (
             f"autolock is on, so {', '.join(locked)} would come back locked. Name only workers."
@@ -99,7 +98,7 @@ def new_queue(
         incarnation=incarnation_of(view),
         selection=selection,
         nodes=tuple(
-            QueuedNode(node_id=node.id, name=name_of(node), boot_id=boot_of(view, node.id))
+            QueuedNode(node_id=node.id, name=node.name, boot_id=boot_of(view, node.id))
             for node in nodes
         ),
         since=now,
@@ -130,6 +129,6 @@ def new_schedule(view: View, request: RebootRequest, now: datetime) -> RebootSch
         updated_at=now,
         cron=request.cron.strip(),
         selection=selection,
-        nodes={node.id: name_of(node) for node in nodes} if is_named else {},
+        nodes={node.id: node.name for node in nodes} if is_named else {},
         due_at=next_run(request.cron, now) or now,
     )

@@ -6,7 +6,6 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.cron_jobs import next_run
-from manager.orchestration.orchestrator.slots import name_of
 from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
 from manager.store.keyed_changes import put
 from manager.view import View, awaits_take_over
@@ -64,4 +63,4 @@ def _named(view: View, schedule: RebootSchedule) -> Iterator[NodeID]:
         if view.node(node_id) is not None:
             yield node_id
         else:
-            yield from (node.id for node in view.nodes() if name_of(node) == name)
+            yield from (node.id for node in view.nodes() if node.name == name)

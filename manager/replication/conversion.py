@@ -7,7 +7,6 @@ import msgspec
 
 from manager.control.lookup import find_node
 from manager.control.replicated_volumes import check_managers
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.replication.groups import group_of
 from manager.orchestration.replication.nodes import (
     best_for_copies,
@@ -76,7 +75,7 @@ def _node_with(view: View, name: str) -> Node:
     if not nodes:
         raise NotFound(f"no such volume on any node: {name}; see `shoal volume ls`")
     if len(nodes) > 1:
-        hosts = ", ".join(sorted(map(name_of, nodes)))
+        hosts = ", ".join(sorted(node.name for node in nodes))
         raise InvalidArgument(f"volume {name} is on {hosts}: choose one with --node")
     return nodes[0]
 
@@ -98,7 +97,7 @@ def plan_replication(
         _check_nodes(view, name, node, size or DEFAULT_SIZE)
         labels = inspected[name].labels or {}
         plan.add(request_for(name, Action.REPLICATE, node=node.id, size=size, labels=labels))
-        plan.node = name_of(node)
+        plan.node = node.name
     if nodes:
         plan.effects += stop_effect(view, list(nodes), "while the files are copied")
         plan.effects.append("The original files stay until both copies are complete.")
@@ -152,7 +151,7 @@ def _obstacles(view: View, name: str, node: Node, plain: PlainVolume) -> Iterato
     if _ANONYMOUS_LABEL in (plain.labels or {}):
         yield "it is anonymous; copy its files to a named volume with `shoal volume backup`"
     if view.keyed(OutdatedCopy, copy_name(node.id, name)) is not None:
-        yield f"its copy on {name_of(node)} is outdated; see `shoal volume use`"
+        yield f"its copy on {node.name} is outdated; see `shoal volume use`"
     yield from _obstacles_of_services(view, name, node)
 
 
@@ -178,7 +177,7 @@ def _obstacles_of_services(view: View, name: str, node: Node) -> Iterator[str]:
 def _check_nodes(view: View, name: str, node: Node, size: int) -> None:
     if reason := obstacle(view, node, size):
         raise FailedPrecondition(
-            f"volume {name} is on {name_of(node)}, which cannot hold a copy: {reason}"
+            f"volume {name} is on {node.name}, which cannot hold a copy: {reason}"
         )
     sizes, specs = {name: size}, group_of(view, (name,)).specs
     if not best_for_copies(view, sizes, specs, (node.id,)):

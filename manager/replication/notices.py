@@ -4,7 +4,6 @@ from collections.abc import Iterator, Sequence, Set
 from shlex import quote
 
 from manager.control.replicated_volumes import new_volumes
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.replicated_volumes import exists
 from manager.orchestration.scheduler.volume_claims import meets_constraints, shared_plugins
 from manager.replication.requests import pending_request, plain_nodes, services_with
@@ -49,7 +48,7 @@ def replication_notices(
                     f" to make it a plain volume, run `{command} --off`"
                 )
         elif name in labelled and exists(view, name) and not pending_request(view, name):
-            hosts = ", ".join(sorted(map(name_of, plain_nodes(view, name)))) or "a node"
+            hosts = ", ".join(sorted(node.name for node in plain_nodes(view, name))) or "a node"
             yield (
                 f"volume {name} exists on {hosts} and is not replicated, because a label never"
                 f" converts a volume: to convert it, run `{command}`"

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 from manager.control.lookup import find_node
 from manager.control.replicated_volumes import check_managers
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.replication.groups import VolumeGroup, group_of
 from manager.orchestration.replication.nodes import copy_on, why_not_for_copies, why_not_primary
 from manager.orchestration.replication.rules import has_lost_primary
@@ -37,7 +36,7 @@ def plan_move(view: View, request: MoveRequest) -> Plan:
                 f"volume {name} is not replicated, so it cannot move with replicated volumes:"
                 " first run `shoal volume replicate` for it"
             )
-    group, plan = group_of(view, request.volumes), Plan(node=name_of(target))
+    group, plan = group_of(view, request.volumes), Plan(node=target.name)
     volumes = group.volumes
     names = [volume.name for volume in volumes]
     for volume in volumes:
@@ -68,12 +67,12 @@ def _check_target(view: View, group: VolumeGroup, target: Node) -> None:
     why = why_not_primary(view, target, group.specs)
     if why := why or why_not_for_copies(view, target, sizes, ()):
         raise FailedPrecondition(
-            f"volume {group.volumes[0].name} cannot move to {name_of(target)}: {why}"
+            f"volume {group.volumes[0].name} cannot move to {target.name}: {why}"
         )
 
 
 def _copy_effect(view: View, volume: ReplicatedVolume, target: Node) -> Iterator[str]:
-    record, host = volume.record, name_of(target)
+    record, host = volume.record, target.name
     if target.id not in record.copies:
         yield (
             f"{host} first gets a copy of {volume.name}, while its services run. Until that is"
@@ -87,7 +86,7 @@ def plan_promotion(view: View, request: PromoteRequest) -> Plan:
     """Plan to use a copy that may lack writes; refuse it while a current copy can be used."""
     node = _node(view, request.node, "Node")
     named = [find_replicated(view, name).name for name in request.volumes]
-    plan = Plan(node=name_of(node))
+    plan = Plan(node=node.name)
     check_managers(view)
     for volume in group_of(view, named).volumes:
         if is_confirmed(view, volume) and volume.record.primary == node.id:
@@ -105,7 +104,7 @@ def plan_promotion(view: View, request: PromoteRequest) -> Plan:
 
 
 def _check_promotable(view: View, volume: ReplicatedVolume, node: Node) -> None:
-    record, host = volume.record, name_of(node)
+    record, host = volume.record, node.name
     report = copy_on(view, node.id, record)
     if is_lost(node):
         raise FailedPrecondition(f"{host} is down: choose a copy on a node that is up")
@@ -126,7 +125,7 @@ def _check_promotable(view: View, volume: ReplicatedVolume, node: Node) -> None:
 
 
 def _loss(view: View, volume: ReplicatedVolume, node: Node) -> str:
-    subject = f"The copy of {volume.name} on {name_of(node)}"
+    subject = f"The copy of {volume.name} on {node.name}"
     if not is_confirmed(view, volume):
         return f"{subject} may be stale: writes that only the other copy has are lost for good."
     if node.id in volume.record.current:

@@ -44,7 +44,7 @@ def of_change(before: StoredObject | None, after: StoredObject) -> list[Put]:
     """Return the entry for a node's or a rollout's state change, or for autoscaling."""
     match before, after:
         case Node() as old, Node() as node if old.state is not node.state:
-            kind, name, host = "node", node.hostname or node.id, node.hostname
+            kind, name, host = "node", node.name, node.hostname
             action, detail = node.state.value, node.message
         case Service() as was, Service(update_status=status) as service if (
             status is not None

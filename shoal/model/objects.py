@@ -209,6 +209,11 @@ class Node(Object, frozen=True, kw_only=True, gc=False):
         return self.description.hostname if self.description is not None else ""
 
     @property
+    def name(self) -> str:
+        """What messages call the node: its hostname, or else its ID."""
+        return self.hostname or self.id
+
+    @property
     def assigned_role(self) -> NodeRole:
         """The effective role: manager until its etcd member has left the cluster."""
         wanted = self.spec.role == NodeRole.MANAGER.value

@@ -11,6 +11,7 @@ import msgspec
 
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.clock import monotonic
+from shoal.common.host.config import host_and_port
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.logs.forwarding import Address
 
@@ -62,8 +63,7 @@ class Connection:
     @property
     def server(self) -> str:
         """The server's host and port, or its socket's path."""
-        host, port = self._address.host, self._address.port
-        return self._address.path or (f"[{host}]:{port}" if ":" in host else f"{host}:{port}")
+        return self._address.path or host_and_port(self._address.host, self._address.port)
 
     def close(self) -> None:
         """Close the connection; the next `send` opens it again."""

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.specs.drain_risks import drain_risks
 from manager.monitoring.problems.quorum import quorum_of
-from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
 from manager.store.tables import Tables
 from manager.view import View, public_addresses_of
@@ -89,7 +88,7 @@ def _service(
         for task in later.tasks_of_service(service.id)
         if today.task(task.id) is not None and gets_requests(later, task)
     ]
-    moves = Counter(name_of(host) for host in hosts if host)
+    moves = Counter(host.name for host in hosts if host)
     starts_first = moves_start_first(service.spec)
     is_seamless = starts_first and bool(moves) and node.state is not NodeState.DOWN
     return ServiceForecast(

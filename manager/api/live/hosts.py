@@ -14,7 +14,6 @@ from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
 from manager.api.live.node_inventory import LISTS, ask_node, read_containers, read_inventory
 from manager.control.lookup import find_node
-from manager.orchestration.orchestrator.slots import name_of
 from manager.replication.status import without_quorum
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
@@ -79,7 +78,7 @@ class HostHandlers:
         node = await self._node(call)
         if node.is_connected and not node.left:
             raise Conflict(
-                f"node {name_of(node)} is up: `shoal node rm {quote(name_of(node))}` moves its"
+                f"node {node.name} is up: `shoal node rm {quote(node.name)}` moves its"
                 " tasks, and then removes it"
             )
         if node.spec.role == NodeRole.MANAGER:

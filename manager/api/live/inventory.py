@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.control.lookup import visible_networks
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import is_being_deleted
 from manager.orchestration.scheduler.volume_claims import report_of
@@ -126,7 +125,7 @@ def _volumes(view: View, answers: Sequence[HostAnswer]) -> Iterator[InventoryIte
                 size=sizes.get(name),
                 created_at=_time(created),
                 app=(volume.get("Labels") or {}).get(APP_LABEL, ""),
-                hostname=name_of(node) if node is not None else answer.node,
+                hostname=node.name if node is not None else answer.node,
                 state=OUTDATED if (answer.node, name) in outdated else "",
             )
             yield users.of(item, item.nodes, name)
@@ -150,7 +149,7 @@ def _reported_volumes(view: View, nodes: Iterable[Node]) -> Iterator[InventoryIt
                 nodes=(node.id,),
                 detail="local" if name in report.local else "",
                 app=apps.get(name, ""),
-                hostname=name_of(node),
+                hostname=node.name,
                 state=NODE_DOWN,
             )
             yield users.of(item, (), name)

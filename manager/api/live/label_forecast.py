@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import meets_constraints
 from manager.view import View, adopted_volumes
@@ -27,7 +26,7 @@ def label_warnings(view: View, node: Node, labels: Mapping[str, str]) -> Iterato
         if effects := "; ".join(_effects(view, service, node)):
             yield (
                 f"service {service.spec.name}: its constraint {unmet.text} would rule out"
-                f" {name_of(node)}: {effects}"
+                f" {node.name}: {effects}"
             )
 
 

@@ -11,7 +11,6 @@ from manager.agents.connector import AgentConnector
 from manager.api.live import inventory
 from manager.api.live.standalone_containers import standalone_containers
 from manager.monitoring.problems.quorum import is_lost
-from manager.orchestration.orchestrator.slots import name_of
 from manager.store.memory import Memory
 from manager.store.tables import tables_of
 from shoal.common.engine_http.client_request import build_target
@@ -50,7 +49,7 @@ async def read_inventory(
     notices: list[str] = []
 
     async def ask(node: Node) -> None:
-        missing = f"The {kind} of {name_of(node)} are missing"
+        missing = f"The {kind} of {node.name} are missing"
         try:
             items = await _get(agents, node, LISTS[kind], _LIST_SECONDS)
             containers = await _get(agents, node, _CONTAINERS, _LIST_SECONDS)
@@ -62,7 +61,7 @@ async def read_inventory(
             if sizes and kind == "volumes":
                 answer = replace(answer, usage=await _get(agents, node, _SIZES, _SIZE_SECONDS))
         except ClusterError as error:
-            notices.append(f"The sizes on {name_of(node)} are missing: {error}")
+            notices.append(f"The sizes on {node.name} are missing: {error}")
         answers.append(answer)
 
     await _on_each(list(memory.nodes()) if kind in LISTS else (), ask)
@@ -82,7 +81,7 @@ async def read_containers(memory: Memory, agents: AgentConnector) -> ContainerLi
         try:
             listed = await _get(agents, node, _CONTAINERS, _LIST_SECONDS)
         except ClusterError as error:
-            notices.append(f"The containers of {name_of(node)} are missing: {error}")
+            notices.append(f"The containers of {node.name} are missing: {error}")
         else:
             found.extend(standalone_containers(node, listed))
 
@@ -119,15 +118,13 @@ async def ask_node(
 ) -> tuple[int, bytes]:
     """Send a request to a node that is up; return the status and the body."""
     if is_lost(node):
-        raise Unavailable(f"node {name_of(node)} is down")
+        raise Unavailable(f"node {node.name} is down")
     seconds = seconds or (_LIST_SECONDS if method == "GET" else _REMOVAL_SECONDS)
     try:
         async with asyncio.timeout(seconds):
             return await agent_http.ask(method, agents, node.id, target, limit=_ANSWER_BYTES)
     except TimeoutError as error:
-        raise Unavailable(
-            f"node {name_of(node)} did not respond within {seconds:.0f} s"
-        ) from error
+        raise Unavailable(f"node {node.name} did not respond within {seconds:.0f} s") from error
 
 
 async def _get(agents: AgentConnector, node: Node, target: str, seconds: float) -> bytes:

@@ -5,7 +5,7 @@ from manager.apps.status.app import service_status
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_state import Standing, exit_code_of
 from manager.orchestration.orchestrator.rolling_update import next_deadline
-from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
+from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.reboots.requests import why_needed
 from manager.reboots.status import reboot_state
@@ -31,7 +31,7 @@ def node_row(view: View, node: Node, usage: HostUsage | None) -> NodeRow:
     memory = described.resources.memory_bytes
     return NodeRow(
         id=node.id,
-        name=name_of(node),
+        name=node.name,
         address=contact_address_of(view, node),
         public_addresses=public_addresses_of(view, node),
         role=node.spec.role,

@@ -6,7 +6,6 @@ from typing import Any
 
 import msgspec
 
-from manager.orchestration.orchestrator.slots import name_of
 from shoal.model.api.hosts import StandaloneContainer
 from shoal.model.objects import Node
 from shoal.model.task_labels import TASK_NAME_LABEL
@@ -23,7 +22,7 @@ def standalone_containers(node: Node, listed: bytes) -> Iterator[StandaloneConta
                 id=container["Id"],
                 name=container["Names"][0].lstrip("/"),
                 node=node.id,
-                node_name=name_of(node),
+                node_name=node.name,
                 image=container["Image"],
                 state=container["State"],
                 status=container["Status"],

@@ -50,7 +50,7 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
                 async for minutes in answers:
                     total[:] = add_minutes(total, minutes)
         except ClusterError as error:
-            warnings.append(f"The metrics of {node.hostname or node.id} are missing: {error}")
+            warnings.append(f"The metrics of {node.name} are missing: {error}")
 
     async with asyncio.TaskGroup() as group:
         for node in nodes:

@@ -203,7 +203,7 @@ class _ClusterSearch:
                 node.id in self._awaited,
                 isinstance(failure, InvalidArgument),
             )
-            reason = f"of {node.hostname or node.id} are missing: {failure}"
+            reason = f"of {node.name} are missing: {failure}"
             if is_first and is_refused and node.id not in self._reached:
                 raise failure
             if is_first:

@@ -23,7 +23,7 @@ def taken_ports(view: View) -> TakenPorts:
     found: dict[tuple[str, int], list[str]] = {}
     for node in view.nodes():
         if node.taken_ports and node.state is NodeState.READY:
-            name = node.hostname or node.id
+            name = node.name
             for taken in node.taken_ports:
                 known = found.setdefault((taken.protocol, taken.port), [])
                 known.append(f"not published on {name}: {taken}")

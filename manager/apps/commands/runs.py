@@ -20,7 +20,6 @@ from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.control.wait_until import wait_until
-from manager.orchestration.orchestrator.slots import name_of
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock, monotonic
 from shoal.model.api.app_lifecycle import RunEvent, RunRequest
@@ -177,7 +176,7 @@ class _Watch:
         return replace(
             event,
             task_id=task.id,
-            node=name_of(node) if node is not None else "",
+            node=node.name if node is not None else "",
             container_id=container.container_id if container is not None else "",
             message=task.status.err or task.status.message,
             has_started=task.status.state >= TaskState.RUNNING,

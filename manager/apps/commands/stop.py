@@ -13,7 +13,7 @@ from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
-from manager.orchestration.orchestrator.slots import name_of, unreachable
+from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import is_stopped
 from shoal.common.clock import Clock, monotonic
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
@@ -134,7 +134,7 @@ class Stop:
         view = self._memory
         for service in self._services.values():
             nodes = {
-                name_of(node)
+                node.name
                 for task in view.tasks_of_service(service.id)
                 if not task.ended and task.node_id and unreachable(view, task)
                 if (node := view.node(task.node_id)) is not None

@@ -9,7 +9,6 @@ from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.volumes.bind_mounts import has_bind_volume, mounts_image
 from manager.capabilities import capabilities_of_version
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
@@ -68,9 +67,7 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
         return
     found = await _capabilities(NodeQueries(ask, _SECONDS), _ready_nodes(view))
     still_ready = {node.id for node in _ready_nodes(view)}
-    silent = sorted(
-        name_of(node) for node, has in found if has is None and node.id in still_ready
-    )
+    silent = sorted(node.name for node, has in found if has is None and node.id in still_ready)
     old = _lacking(found, Capability.FURTHER_SUBNETS)
     if plan.extended_networks and (old or silent):
         raise InvalidArgument(
@@ -113,7 +110,7 @@ async def old_nodes(ask: AskAgent, nodes: Iterable[Node], needed: Capability) ->
 
 
 def _lacking(found: _Found, needed: Capability) -> list[str]:
-    return sorted(name_of(node) for node, has in found if has is not None and needed not in has)
+    return sorted(node.name for node, has in found if has is not None and needed not in has)
 
 
 async def _capabilities(queries: NodeQueries, nodes: Iterable[Node]) -> _Found:

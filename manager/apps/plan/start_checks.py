@@ -13,7 +13,6 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import Forecast
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.apps import PlannedChange
 from shoal.model.api.host_paths import MAX_PATHS
@@ -108,7 +107,10 @@ class StartChecks:
         if needs == NodeNeeds():
             return []
         path = f"{START_CHECK.path()}?{urlencode({'needs': msgspec.json.encode(needs)})}"
-        ready = sorted((node for node in nodes if node.state is NodeState.READY), key=name_of)
+        ready = sorted(
+            (node for node in nodes if node.state is NodeState.READY),
+            key=lambda node: node.name,
+        )
         async with asyncio.TaskGroup() as group:
             answers = [group.create_task(self._answer(node, path)) for node in ready]
         return [obstacle for answer in answers for obstacle in answer.result()]
@@ -119,7 +121,7 @@ class StartChecks:
         except ClusterError as error:
             _log.info("node not checked for a deploy", node=node.id, reason=repr(error))
             return ()
-        return [f"on {name_of(node)}, {obstacle}" for obstacle in found]
+        return [f"on {node.name}, {obstacle}" for obstacle in found]
 
 
 def _node_port(number: int, protocol: str, address: str = "") -> NodePort:

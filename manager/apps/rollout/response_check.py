@@ -11,7 +11,6 @@ from manager.apps.specs.readiness import readiness_of
 from manager.apps.status.app import service_status
 from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
-from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import is_down
 from manager.view import View
 from shoal.common.deploy_checks.answers import failed_probes
@@ -174,5 +173,5 @@ def _excuse(view: View, checked: Service) -> str:
         for task in view.tasks_of_service(service.id):
             node = view.node(task.node_id) if task.node_id else None
             if node is not None and is_down(node) and not task.ended:
-                return f"its node {name_of(node)} is down. See `shoal node ls`"
+                return f"its node {node.name} is down. See `shoal node ls`"
     return ""

@@ -26,7 +26,7 @@ from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
-from manager.orchestration.orchestrator.slots import name_of, unreachable
+from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
@@ -452,7 +452,7 @@ def failure_of(view: View, name: str, trouble: Trouble) -> ServiceFailure:
         message=trouble.message,
         task_id=task.id,
         task_name=task.name,
-        node=name_of(node) if node is not None else "",
+        node=node.name if node is not None else "",
     )
 
 

@@ -6,7 +6,6 @@ from shlex import quote
 from manager.apps.specs.service_risks import adopted_paths
 from manager.member_groups import group_of
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
@@ -59,7 +58,7 @@ def _of_lost_node(view: View, node: Node) -> Iterator[RiskyChange]:
 
 
 def _lost_effects(view: View, spec: ServiceSpec, node: Node) -> Iterator[str]:
-    host = name_of(node)
+    host = node.name
     claimed = {c.volume for c in view.all_keyed(VolumeClaim, spec.name) if c.node_id == node.id}
     if volumes := sorted(name for name in claimed if not replicated(view, (name,))):
         restore = f"shoal volume restore {quote(volumes[0])} FILE"
@@ -94,7 +93,7 @@ def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) 
     left, members = len(running - here), filter(None, map(view.service_named, group.services))
     if left >= group.majority:
         text = "The other members keep their majority, and it rejoins after"
-        text += f" `shoal node activate {quote(name_of(node))}`"
+        text += f" `shoal node activate {quote(node.name)}`"
     else:
         text = f"Then only {left} of the {len(group.services)} members run{'s' * (left == 1)},"
         text += " which is no majority"
@@ -104,7 +103,7 @@ def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) 
         claim.node_id for name in group.services for claim in view.all_keyed(VolumeClaim, name)
     }
     free = [
-        name_of(other)
+        other.name
         for other in view.nodes()
         if other.id not in taken and accepts_new_tasks(other)
         if meets_constraints(service.spec, other)
@@ -133,7 +132,7 @@ def _how_to_move(view: View, volumes: tuple[str, ...], node: Node, target: str) 
 
 
 def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[str]:
-    host, mounts = name_of(node), data_mounts(service.spec, adopted_paths(view, service))
+    host, mounts = node.name, data_mounts(service.spec, adopted_paths(view, service))
     volumes = volumes_of_task(task, service.spec) if mounts else ()
     if copied := replicated(view, volumes):
         volumes = tuple(name for name in volumes if not replicated(view, (name,)))

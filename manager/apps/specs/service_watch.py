@@ -22,7 +22,6 @@ from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.slots import (
     awaits_reboot,
     creation_order,
-    name_of,
     slot_key_of,
     stopping,
     unreachable,
@@ -143,7 +142,7 @@ class ServiceWatch:
     def node_faults(self, view: View) -> dict[str, str]:
         """Return why nodes could not start tasks during this rollout, by node name."""
         return {
-            name_of(node): start_error(task)
+            node.name: start_error(task)
             for task in self.tasks.retried
             if task.id not in self._old and task.node_id and (node := view.node(task.node_id))
         }

@@ -17,7 +17,7 @@ from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
 from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
-from manager.orchestration.orchestrator.slots import creation_order, name_of, unreachable
+from manager.orchestration.orchestrator.slots import creation_order, unreachable
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.replicas import is_asleep
 from manager.serving import is_down
@@ -147,7 +147,7 @@ def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iter
                 contact_address_of(view, node), port.published_port, protocol_of(port)
             )
     nodes = (view.node(task.node_id or host) for task in tasks.running)
-    names = " and ".join(sorted({name_of(node) for node in nodes if node is not None}))
+    names = " and ".join(sorted({node.name for node in nodes if node is not None}))
     for binding in address_ports(service.spec.labels) if names else ():
         if binding.published:  # only the node knows a dynamically assigned port
             yield f"{_address(binding.address, binding.published, binding.protocol)} on {names}"
@@ -156,7 +156,7 @@ def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iter
 def _entry_nodes(view: View, service: Service, tasks: Readiness, host: NodeID) -> list[NodeID]:
     """Return the nodes at which to connect to a service's routing mesh ports."""
     running = {task.node_id for task in tasks.running if task.node_id}
-    nodes = sorted(filter(None, map(view.node, running)), key=name_of)
+    nodes = sorted(filter(None, map(view.node, running)), key=lambda node: node.name)
     if is_on(service.spec.labels, LOCAL_ONLY):
         return [node.id for node in nodes]
     if stays_for_ports(view, service.spec):

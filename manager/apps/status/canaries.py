@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from manager.apps.specs.readiness import readiness_of
 from manager.orchestration.judge.harms import first_slow_bucket, slow_requests
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.canaries import CanaryStatus
 from shoal.model.api.route import VIEWER
@@ -107,7 +106,7 @@ def request_counts(traffic: Traffic) -> tuple[RequestCounts, RequestCounts]:
 def uncounted_nodes(view: View, traffic: Traffic) -> tuple[str, ...]:
     """Return the names of the ingress nodes whose requests are missing from the counts."""
     nodes = map(view.node, {*traffic.silent, *traffic.without_sides})
-    return tuple(sorted(name_of(node) for node in nodes if node is not None))
+    return tuple(sorted(node.name for node in nodes if node is not None))
 
 
 def with_traffic(view: View, status: CanaryStatus, traffic: Traffic) -> CanaryStatus:

@@ -4,7 +4,6 @@ import shlex
 
 from manager.apps.compose.app_spec import AppSpec
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import meets_constraints, report_of
 from manager.view import View
 from shoal.model.apps.versions import short_name
@@ -27,8 +26,9 @@ def missing_volumes(view: View, app: AppSpec) -> tuple[list[str], list[str]]:
                 continue
             what = f"service {short_name(spec)}: the external volume {volume}"
             if all(_surely_lacks(view, host, volume) for host in hosts):
+                names = ", ".join(sorted(host.name for host in hosts))
                 refusals.append(
-                    f"{what} is not on {', '.join(sorted(map(name_of, hosts)))}; run `docker"
+                    f"{what} is not on {names}; run `docker"
                     f" volume create {shlex.quote(volume)}` on the service's node, or choose"
                     " the nodes that have it with deploy.placement.constraints"
                 )

@@ -12,7 +12,6 @@ from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.capabilities import has_capability
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.apps.project_binds import BindRoot, content_digest
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
@@ -37,9 +36,9 @@ def with_sent(view: View, bind: BindRoot, root: Root, state: VolumeState) -> Bin
     needed = Capability.FILE_EDITS
     answered = {*state.copies, *state.silent}
     old = sorted(
-        name_of(node)
+        node.name
         for node in view.nodes()
-        if node.manager is not None or name_of(node) in answered
+        if node.manager is not None or node.name in answered
         if not has_capability(view, node, needed)
     )
     if old:

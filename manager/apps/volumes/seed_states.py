@@ -8,7 +8,6 @@ import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.volumes.bind_volumes import nodes_with
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.shoal_routes import VOLUME_SEED_STATE
 from shoal.model.apps.project_binds import SeedState
@@ -61,7 +60,7 @@ async def volume_states(
     async with asyncio.TaskGroup() as group:
         asked = {
             volume: [
-                (name_of(node), group.create_task(state_on(node, volume)))
+                (node.name, group.create_task(state_on(node, volume)))
                 for node in nodes_with(view, volume)
             ]
             for volume in volumes

@@ -14,7 +14,6 @@ from urllib.parse import urlencode
 import msgspec
 
 from manager.agents.node_queries import AskAgent
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
 from shoal.model.apps.versions import app_of
@@ -128,7 +127,7 @@ def _mismatch(
         for volume in _last_known(view, node, declared) if volumes is None else volumes:
             is_meant = may_be_same(declared.source, volume.name)
             if is_meant and (differing := set(_differences(declared, volume))):
-                copies.append((volume.name, name_of(node)))
+                copies.append((volume.name, node.name))
                 differences |= differing
     if not copies:
         return None

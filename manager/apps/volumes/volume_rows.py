@@ -4,7 +4,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
 from manager.orchestration.scheduler.volume_claims import has_started, report_of, shared_plugins
@@ -131,8 +130,7 @@ def _is_per_task(mount: Mount) -> bool:
 
 def _names(view: View, nodes: Iterable[NodeID]) -> list[str]:
     return sorted(
-        name_of(node) if (node := view.node(identity)) else "a removed node"
-        for identity in nodes
+        node.name if (node := view.node(identity)) else "a removed node" for identity in nodes
     )
 
 

@@ -10,7 +10,6 @@ from datetime import datetime
 from manager.backup.restore.node_records import States
 from manager.backup.restore.volumes import lost_disk
 from manager.backup.volumes.coverage import is_anonymous_excluded
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
 from manager.orchestration.scheduler.outdated_copies import recording, records_of
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
@@ -122,8 +121,8 @@ def _as_outdated(
             created_at=now,
             volume=name,
             node_id=node.id,
-            hostname=name_of(node),
+            hostname=node.name,
             service=service,
-            moved_to=name_of(node),
+            moved_to=node.name,
             path=path,
         )

@@ -8,7 +8,6 @@ import asyncio
 from collections.abc import Callable
 
 from manager.backup.restore.survey import Survey
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import Identity
@@ -60,8 +59,9 @@ class NodeChoice:
                 if not survey.refusing:
                     break
         if not surveys:
+            names = ", ".join(node.name for node in managers)
             raise FailedPrecondition(
-                f"every manager of the backup still runs ({', '.join(map(name_of, managers))}):"
+                f"every manager of the backup still runs ({names}):"
                 " stop one, or run `shoal restore --force` on one of them"
             )
         best = min(surveys, key=lambda each: len(each.refusing))

@@ -10,7 +10,6 @@ from manager.backup.restore.old_nodes import is_old
 from manager.backup.restore.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import written_host_paths
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, awaits_take_over, is_stopped, managers_in
@@ -247,7 +246,7 @@ def _about_ports(view: View, service: Service) -> Iterator[str]:
         str(p.published_port) for p in ports if p.publish_mode == "host" and p.published_port
     ]
     tasks = (task for task in view.tasks_of_service(service.id) if task.wanted and task.slot)
-    nodes = {name_of(n) for t in tasks if t.node_id and (n := view.node(t.node_id))}
+    nodes = {n.name for t in tasks if t.node_id and (n := view.node(t.node_id))}
     if own and nodes:
         yield (
             f"Service {spec.name} has its host ports ({', '.join(own)}) on"

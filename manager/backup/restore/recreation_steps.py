@@ -12,7 +12,6 @@ from manager.backup.restore.old_nodes import former_name, is_old
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.restore_plan import Restoration, plan_restore
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
 from shoal.common.backup.restic import Snapshot
@@ -153,7 +152,7 @@ def _plan(view: View, app: str, saved: Sequence[Saved], node: str) -> Restoratio
 
 def _successor(view: View, record: Recreation, old: str) -> str:
     """Return the node for an old node's volumes, so that they stay as spread as they were."""
-    nodes = {name_of(node): node.id for node in view.nodes() if node.is_connected}
+    nodes = {node.name: node.id for node in view.nodes() if node.is_connected}
     if old in nodes or not nodes:
         return nodes.get(old, "")
     free_first = sorted(nodes, key=lambda name: (name in record.homes, name))

@@ -6,7 +6,7 @@ from manager.backup.images.status import needed_images, owners_of, stored_digest
 from manager.backup.restore import anonymous_volumes, pauses
 from manager.backup.restore.node_records import States
 from manager.backup.restore.volumes import lost_disk
-from manager.orchestration.orchestrator.slots import OutdatedTasks, name_of
+from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.view import View, has_mesh, is_returning
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import ConstraintWaivers
@@ -32,24 +32,22 @@ def notes(
     others = [node for node in backup.nodes() if node.id != me and not node.left]
     for node in others:
         if node.id in failures:
-            yield f"{name_of(node)} {failures[node.id]}: none of its tasks is adopted"
+            yield f"{node.name} {failures[node.id]}: none of its tasks is adopted"
     found = [task for state in states.values() for task in state.assignments.tasks.values()]
-    returning = {node.id: name_of(node) for node in view.nodes() if is_returning(node)}
+    returning = {node.id: node.name for node in view.nodes() if is_returning(node)}
     lists: dict[str, Iterable[str]] = {
         "managers that discard their store and join this one": returning.values(),
         "former managers, workers now (`shoal node promote` or `shoal node rm`)": (
-            name_of(node) for node in others if node.manager and node.id not in returning
+            node.name for node in others if node.manager and node.id not in returning
         ),
         "may not know this host's key; run `shoal node repair USER@HOST` if they still run": (
-            name_of(node) for node in others if node.id in failures and has_mesh(view)
+            node.name for node in others if node.id in failures and has_mesh(view)
         ),
         "joined since the backup, and have no labels": (
-            name_of(node)
-            for node in view.nodes()
-            if backup.node(node.id) is None and node.id != me
+            node.name for node in view.nodes() if backup.node(node.id) is None and node.id != me
         ),
         "still running, but cannot restart there until the node has the role or label": (
-            f"{task.service_spec.name} on {name_of(node)} ({' '.join(waived)})"
+            f"{task.service_spec.name} on {node.name} ({' '.join(waived)})"
             for node in view.nodes()
             if (stored := view.keyed(ConstraintWaivers, node.id)) is not None
             for task in view.tasks_of_node(node.id)

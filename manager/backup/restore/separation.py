@@ -12,7 +12,6 @@ from manager.backup.restore import anonymous_volumes
 from manager.backup.restore.old_nodes import old_id, old_name
 from manager.backup.volumes.coverage import all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, adopted_volumes, is_stopped
 from shoal.model.alerts import Alert
@@ -108,7 +107,7 @@ def _claim_unclaimed(view: View, now: datetime) -> Iterator[Change]:
                 slot=task.slot,
                 volume=volume,
                 node_id=node.id,
-                hostname=name_of(node),
+                hostname=node.name,
                 task_created_at=task.created_at,
             )
         )
@@ -213,7 +212,7 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
         record,
         homes=tuple(sorted({volume.hostname for volume in all_volumes(backup)})),
         labels={
-            name_of(node): labels
+            node.name: labels
             for node in backup.nodes()
             if (labels := without_floating_labels(node.spec.labels))
         },

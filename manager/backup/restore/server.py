@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from manager.backup.restore.restorer import Restorer
 from manager.backup.verification import verify
 from manager.control.wait_until import wait_until
-from manager.orchestration.orchestrator.slots import name_of
 from manager.store.memory import Memory
 from shoal.common.engine_http.body import decode
 from shoal.common.engine_http.call import Call
@@ -57,9 +56,7 @@ async def restore_and_serve(
 
         await wait_until(memory, all_follow, _FOLLOW_SECONDS)
         await wait_until(memory, lambda: not absent(), _RETURN_SECONDS)
-        late = (
-            f"{name_of(node)} is not a manager yet: see `shoal node ls`" for node in absent()
-        )
+        late = (f"{node.name} is not a manager yet: see `shoal node ls`" for node in absent())
         return call.json(replace(result.report, notes=(*result.report.notes, *late)))
 
     async def recreate(call: Call) -> web.StreamResponse:

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.volume_claims import (
     awaited_volumes,
     report_of,
@@ -141,7 +140,7 @@ def _uses(view: View, service: Service) -> Iterator[_Use]:
         use = _Use(slot, spec.name, place, name, volume, node_id, hostname, skip)
         node = node_of_copy(view, node_id, hostname)  # the host may have rejoined
         if node and (node.id == node_id or volume in report_of(view, node.id).local):
-            use = use._replace(node_id=node.id, hostname=name_of(node))
+            use = use._replace(node_id=node.id, hostname=node.name)
         yield use
 
 
@@ -171,7 +170,7 @@ def _named_places(view: View, service: Service) -> Iterator[_Place]:
             if node is not None and (task.wanted or not slots):
                 volume = expand(source, context_of(task, node))
                 if volume in report_of(view, node.id).local:
-                    yield 0, mounts[source], volume, node.id, name_of(node)
+                    yield 0, mounts[source], volume, node.id, node.name
 
 
 def anonymous_name(service: str, path: str) -> str:

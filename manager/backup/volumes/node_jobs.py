@@ -18,7 +18,6 @@ from manager.backup.volumes.repository import Repository
 from manager.control.credentials import registry_auth_of
 from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets
-from manager.orchestration.orchestrator.slots import name_of
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.common.backup.restic import Snapshot
@@ -228,7 +227,7 @@ class NodeJobs:
         return found
 
     def _name(self, node: NodeID) -> str:
-        return name_of(self._node(node))
+        return self._node(node).name
 
 
 async def _check_accepted(response: Response, host: str, route: Route) -> None:

@@ -13,7 +13,6 @@ from manager.backup.volumes.volume_users import services_using
 from manager.control.lookup import find_node
 from manager.member_groups import groups_of_app
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
@@ -66,13 +65,13 @@ def unused_volume(view: View, app: str, volume: str) -> AppVolume:
         (c.node_id, c.hostname) for c in view.all_keyed(VolumeClaim) if c.volume == volume
     ]
     places += [
-        (task.node_id, name_of(node))
+        (task.node_id, node.name)
         for service in services_using(view, volume)
         for task in view.tasks_of_service(service.id)
         if task.wanted and task.node_id is not None and (node := view.node(task.node_id))
     ]
     places += [
-        (node.id, name_of(node))
+        (node.id, node.name)
         for node in sorted(view.nodes(), key=is_lost)
         if volume in report_of(view, node.id).local and (node.id, volume) not in outdated
     ]
@@ -124,7 +123,7 @@ def placed(
             restored = replace(
                 restored,
                 node_id=nodes[target.node_id].id,
-                hostname=name_of(nodes[target.node_id]),
+                hostname=nodes[target.node_id].name,
                 lost_node=target.node_id or None,
                 lost_hostname=target.hostname,
             )
@@ -166,7 +165,7 @@ def _choose(
         if not node.is_connected:
             return "it is down"
         if not accepts_new_tasks(node):
-            return f"it accepts no tasks: run `shoal node activate {quote(name_of(node))}`"
+            return f"it accepts no tasks: run `shoal node activate {quote(node.name)}`"
         for volume in group:
             if (volume.volume, node.id) in taken:
                 return f"another replica has its volume {volume.volume} there"
@@ -182,12 +181,12 @@ def _choose(
             all(volume.node_id != node.id for volume in own),
             node.role is NodeRole.MANAGER,
             view.totals(node.id).tasks,
-            name_of(node),
+            node.name,
         )
 
     candidates = [node for node in view.nodes() if node.is_connected] or list(view.nodes())
     node = find_node(view, wanted) if wanted else min(candidates, key=rank)
     if why := obstacle(node):
-        where = f"on {name_of(node)}:" if wanted else f"on any node; of {name_of(node)}:"
+        where = f"on {node.name}:" if wanted else f"on any node; of {node.name}:"
         raise FailedPrecondition(f"volume {group[0].name} cannot be restored {where} {why}")
     return node

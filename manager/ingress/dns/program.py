@@ -22,7 +22,7 @@ import msgspec
 
 from manager.ingress.dns import zone_jobs
 from manager.ingress.dns.providers import CLIENTS
-from manager.ingress.dns.settings import host_and_port
+from manager.ingress.dns.settings import parse_server
 from manager.ingress.dns.zone_jobs import Order, Outcome, Poll, Preview, Sync, Test
 
 _POLL_SECONDS, _QUERY_SECONDS = 10.0, 2.0
@@ -60,7 +60,7 @@ def _poll(poll: Poll) -> Outcome:
 
 def _has_value(poll: Poll, server: str) -> bool | None:
     """Return None if the server is not reached, or does not answer for the zone."""
-    host, port = host_and_port(server)
+    host, port = parse_server(server)
     query = dns.message.make_query(poll.name, dns.rdatatype.TXT, flags=0)
     try:
         address = str(socket.getaddrinfo(host, port, type=socket.SOCK_DGRAM)[0][4][0])

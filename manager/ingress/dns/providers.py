@@ -18,7 +18,7 @@ from octodns.record import Create, Delete, Record, Update
 from octodns.zone import Zone
 from typing_extensions import override
 
-from manager.ingress.dns.settings import Access, host_and_port
+from manager.ingress.dns.settings import Access, parse_server
 from manager.ingress.dns.zone_edits import OWNERS, Edit, RecordSet, merged
 from manager.ingress.dns.zone_jobs import ProviderFailed
 from shoal.model.api.dns import Provider
@@ -150,7 +150,7 @@ class Rfc2136(Client):
         from octodns_bind import Rfc2136Provider
 
         algorithm, name, secret = self._access.credential.split(":")
-        host, port = host_and_port(self._access.server)
+        host, port = parse_server(self._access.server)
         provider = Rfc2136Provider(
             "shoal",
             host,
@@ -188,7 +188,7 @@ class Rfc2136(Client):
     @override
     def name_servers(self) -> tuple[str, ...]:
         primary, port = self._provider.host, self._provider.port
-        known = (primary, host_and_port(self._access.server)[0])
+        known = (primary, parse_server(self._access.server)[0])
         others = (host for host in self._name_server_hosts() if host not in known)
         return (f"{_bracketed(primary)}:{port}", *(f"{_bracketed(h)}:53" for h in others))
 

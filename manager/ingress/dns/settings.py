@@ -6,6 +6,7 @@ from urllib.parse import SplitResult, urlsplit
 
 from msgspec import Struct
 
+from shoal.common.host.config import host_and_port
 from shoal.model.api.dns import Provider, ZoneRequest
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
@@ -53,8 +54,7 @@ def parse_access(request: ZoneRequest) -> Access:
     if request.provider not in list(Provider):
         raise InvalidArgument(f"the provider must be one of {', '.join(Provider)}")
     if request.provider == Provider.RFC2136:
-        host, port = host_and_port(request.server)
-        server = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        server = host_and_port(*parse_server(request.server))
         credential = _tsig_key(request.credential)
     else:
         server = _api_url(request.server) if request.server else ""
@@ -63,10 +63,10 @@ def parse_access(request: ZoneRequest) -> Access:
     return Access(zone=zone, provider=request.provider, server=server, credential=credential)
 
 
-def host_and_port(server: str) -> tuple[str, int]:
+def parse_server(server: str) -> tuple[str, int]:
     """Parse `HOST[:PORT]`; also `HOST@PORT`, as name servers write it.
 
-    >>> host_and_port("[2001:db8::53]:5353"), host_and_port("2001:db8::53")
+    >>> parse_server("[2001:db8::53]:5353"), parse_server("2001:db8::53")
     (('2001:db8::53', 5353), ('2001:db8::53', 53))
     """
     found = None if is_ip_address(server) else re.fullmatch(r"(.+)[:@](\d+)", server)

@@ -5,7 +5,6 @@ from collections.abc import Mapping, Sequence
 from manager.capabilities import has_capability
 from manager.ingress.floating_ip.service import keepalived_service
 from manager.ingress.floating_ip.status import reserved_part
-from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import is_down
 from manager.view import View, awaits_take_over, public_addresses_of
 from shoal.model.capabilities import Capability
@@ -92,7 +91,7 @@ def check_reports(
     if is_idle and all(node.spec.availability != Availability.ACTIVE for node in fitting):
         raise FailedPrecondition(
             f"only {_names(fitting)} could hold {address}, but no new task starts there: run"
-            f" `shoal node activate {name_of(fitting[0])}`"
+            f" `shoal node activate {fitting[0].name}`"
         )
 
 
@@ -122,4 +121,4 @@ def _taken(address: str, owners: Sequence[Node]) -> FailedPrecondition:
 
 
 def _names(nodes: Sequence[Node]) -> str:
-    return first_names(sorted(map(name_of, nodes)), _NAMED)
+    return first_names(sorted(node.name for node in nodes), _NAMED)

@@ -6,7 +6,7 @@ from ipaddress import IPv4Address, IPv4Interface
 from manager.capabilities import has_capability
 from manager.ingress.floating_ip.service import address_of, is_restored
 from manager.ingress.traefik_service import is_chosen
-from manager.orchestration.orchestrator.slots import creation_order, name_of
+from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down
 from manager.view import View, awaits_take_over, floating_ip_of
 from shoal.model.capabilities import Capability
@@ -36,7 +36,7 @@ def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> Flo
         )
     nodes = tuple(
         _node(view, node, record.address, reports.get(node.id))
-        for node in sorted(view.nodes(), key=name_of)
+        for node in sorted(view.nodes(), key=lambda node: node.name)
     )
     holders = tuple(node.name for node in nodes if node.role == Role.HOLDER)
     return FloatingIPStatus(
@@ -49,7 +49,7 @@ def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> Flo
 
 
 def _node(view: View, node: Node, address: str, report: FloatingReport | None) -> FloatingNode:
-    name = name_of(node)
+    name = node.name
     if is_down(node):
         return FloatingNode(name=name, role=Role.NONE, note="it is down")
     if not has_capability(view, node, Capability.FLOATING_IP):

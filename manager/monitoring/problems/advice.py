@@ -12,7 +12,6 @@ from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.services import successor_name
@@ -148,7 +147,7 @@ def would_take(node: Node, service: Service, task: Task | None) -> bool:
     """Whether the node could run the waiting task if it were available and empty."""
     error = task.status.err if task is not None else ""
     if error.startswith(("waits for volume", "waits for host path", "waits for node")):
-        return f" {name_of(node)} (" in error
+        return f" {node.name} (" in error
     wanted = reservations_of(service.spec.task_template)
     return (
         node.description is not None
@@ -164,8 +163,8 @@ def _activations(view: View, service: Service, task: Task | None) -> Iterator[Ac
         if is_idle and would_take(node, service, task):
             path = NODE_SET_AVAILABILITY.path(id=node.id)
             yield Action(
-                label=f"Activate {name_of(node)}",
-                command=f"shoal node activate {quote(name_of(node))}",
+                label=f"Activate {node.name}",
+                command=f"shoal node activate {quote(node.name)}",
                 request=Request(path=path, body={"Availability": "active"}),
             )
             return

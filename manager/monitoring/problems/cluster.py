@@ -11,7 +11,6 @@ from manager.monitoring.problems.hosts import bring_back
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.quorum import RECOVER_COMMAND
@@ -46,7 +45,7 @@ def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
 def _lost_quorum(view: View, facts: Facts) -> Problem:
     quorum = quorum_of(view)
     lost = [n for n in view.nodes() if n.manager and (n.id in facts.silent or is_lost(n))]
-    names = sorted(map(name_of, lost))
+    names = sorted(node.name for node in lost)
     anew = Action(
         label="If they are permanently lost, continue with the managers that are left",
         command=RECOVER_COMMAND,
@@ -73,7 +72,7 @@ def store_problems(
 ) -> Iterator[Problem]:
     """Yield a problem for the fullest store, unless a full disk explains it."""
     members = [
-        (usage, name_of(node))
+        (usage, node.name)
         for identity, usage in facts.stores.items()
         if (node := view.node(identity)) and identity not in full_disks
     ]

@@ -9,7 +9,6 @@ from manager.monitoring.problems.advice import would_take
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.movable import (
     failed_nodes,
     may_move,
@@ -51,7 +50,7 @@ def crowded_services(view: View, facts: Facts, troubled: Container[str]) -> Iter
         untried = [node for node in others if node.id not in failed]
         is_rebalanced = takes_part(view, service) and may_move(view, service, tasks)
         if others and not (untried and is_rebalanced):
-            problem = _problem(view, service, name_of(home), len(tasks), untried)
+            problem = _problem(view, service, home.name, len(tasks), untried)
             yield replace(problem, since=since)
 
 
@@ -83,7 +82,7 @@ def _problem(
     actions: tuple[Action, ...] = (make.tasks(),)
     cause = "Its last task on each other node has failed"
     if others:
-        cause = f"A replica could run on {listed(sorted(map(name_of, others)))}"
+        cause = f"A replica could run on {listed(sorted(node.name for node in others))}"
         label = "Spread them by replacing its tasks"
         if not moves_unnoticed(view, service):
             label += "; each may stop first, and loses its files outside named volumes"

@@ -15,7 +15,6 @@ from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View, contact_address_of, has_mesh
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
@@ -35,14 +34,14 @@ def on_host(view: View, node: Node, command: str) -> str:
 
 def bring_back(view: View, node: Node) -> Action:
     command = on_host(view, node, "systemctl restart shoal")
-    return Action(label=f"Power on {name_of(node)}, or restart Shoal there", command=command)
+    return Action(label=f"Power on {node.name}, or restart Shoal there", command=command)
 
 
 def lost_host(
     view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], now: datetime
 ) -> Problem:
     """Return the problem for a lost node, including the services that it affects."""
-    name = name_of(node)
+    name = node.name
     risk = quorum.sentence if node.manager is not None else ""
     state, cause = (
         "is down",
@@ -110,7 +109,7 @@ def filling_disk(
     view: View, node: Node, usage: HostUsage, troubles: Sequence[Trouble]
 ) -> Problem:
     """Return the problem for a nearly full disk, including the services it affects."""
-    name, fullness = name_of(node), disk_fullness(usage)
+    name, fullness = node.name, disk_fullness(usage)
     left = f"{size(usage.free_disk_bytes)} of {size(usage.disk_bytes)}"
     if fullness > _used(usage.free_disk_bytes, usage.disk_bytes):
         left = f"{usage.free_inodes} of {usage.inodes} inodes"
@@ -159,13 +158,13 @@ def ignored_memory_limits(view: View, facts: Facts) -> Iterator[Problem]:
                 id=f"memory-limits/{node.id}",
                 kind=ProblemKind.OUT_OF_MEMORY,
                 severity=Severity.WARNING,
-                title=f"Memory limits have no effect on {name_of(node)}",
+                title=f"Memory limits have no effect on {node.name}",
                 reason=sentences(
                     f"Its kernel has no memory controller, so {listed(names)} can use all of"
                     " its memory",
                     f"To fix it, {MEMORY_REMEDY}",
                 ),
-                hosts=(name_of(node),),
+                hosts=(node.name,),
                 actions=(
                     Action(label="Check the host", command=on_host(view, node, "shoal doctor")),
                 ),
@@ -184,7 +183,7 @@ def taken_ports(view: View) -> Iterator[Problem]:
             number, protocol, name = port.published_port, protocol_of(port), service.spec.name
             if not (holders := taken.get((number, protocol))):
                 continue
-            hosts, (node, why) = sorted(name_of(node) for node, _ in holders), holders[0]
+            hosts, (node, why) = sorted(node.name for node, _ in holders), holders[0]
             find = on_host(view, node, f"ss -lnp --{protocol} sport = :{number}")
             stop = Action(label="Find the other program and stop it", command=find)
             is_fixed = service is proxy_service(view)
@@ -194,7 +193,7 @@ def taken_ports(view: View) -> Iterator[Problem]:
                 severity=Severity.CRITICAL if len(hosts) == len(nodes) else Severity.ERROR,
                 title=f"{name} cannot be reached on {listed(hosts)}: port {number} is taken",
                 reason=sentences(
-                    f"Another program uses port {number}/{protocol} on {name_of(node)}: {why}",
+                    f"Another program uses port {number}/{protocol} on {node.name}: {why}",
                     "The service gets the port as soon as it is free",
                 ),
                 services=(name,),

@@ -11,7 +11,6 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.serving import gets_requests
 from manager.view import View, is_stopped
 from shoal.model.api.host_usage import FailingRoute
@@ -98,7 +97,7 @@ def failing_routes(view: View, facts: Facts, troubled: Container[str]) -> Iterat
     for node in view.nodes() if proxy_service(view) is not None else ():
         if (usage := facts.usages.get(node.id)) and node.id not in facts.silent:
             for route in () if is_lost(node) else usage.failing_routes:
-                reports[route.service].append((name_of(node), route))
+                reports[route.service].append((node.name, route))
     for name, found in reports.items():
         if name in troubled or (service := view.service_named(name)) is None:
             continue

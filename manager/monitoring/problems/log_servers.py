@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.host_usage import FailingLogServer
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
@@ -21,7 +20,7 @@ def unreachable_log_servers(view: View, facts: Facts) -> Iterator[Problem]:
         if (usage := facts.usages.get(node.id)) and not is_lost(node):
             for server in usage.failing_log_servers:
                 if server.seconds >= PATIENCE_SECONDS:
-                    servers[server.address][name_of(node)] = server
+                    servers[server.address][node.name] = server
     for address, nodes in servers.items():
         hosts = sorted(nodes)
         yield Problem(

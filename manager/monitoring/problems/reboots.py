@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 from shlex import join
 
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View, machine_of
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import REBOOT_CANCEL
@@ -35,7 +34,7 @@ def reboot_problems(view: View, now: datetime) -> Iterator[Problem]:
 def _stopped(view: View, queue: RollingReboot) -> Problem:
     is_scheduled = view.keyed(RebootSchedule, SCHEDULE) is not None
     left = [
-        name_of(node)
+        node.name
         for entry in queue.nodes
         if (node := view.node(entry.node_id)) and (machine := machine_of(view, node.id))
         if machine.boot_id == entry.boot_id
@@ -81,7 +80,7 @@ def _paused(schedule: RebootSchedule) -> Problem:
 
 def _overdue(view: View, now: datetime) -> Iterator[Problem]:
     found = sorted(
-        (since, name_of(node), machine.reboot_needed)
+        (since, node.name, machine.reboot_needed)
         for node in view.nodes()
         if (machine := machine_of(view, node.id)) and machine.reboot_needed
         if (since := machine.reboot_needed_since) and now - since >= OVERDUE

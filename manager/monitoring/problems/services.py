@@ -14,7 +14,6 @@ from manager.monitoring.problems.slow_starts import SLOW, slowness
 from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
@@ -162,7 +161,7 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
         reason=reason,
         since=min(trouble.since for trouble in troubles),
         services=names,
-        hosts=tuple(dict.fromkeys(name_of(node) for node in nodes if node)),
+        hosts=tuple(dict.fromkeys(node.name for node in nodes if node)),
         task_id=task.id if task else "",
         exit_code=exit_code_of(task) if task else None,
         logs=facts.outputs.get(task.id, _NO_OUTPUT).logs if task else (),

@@ -5,7 +5,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View, is_shutting_down
 from shoal.model.api.problems import SHUTDOWN, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
@@ -28,7 +27,7 @@ def planned_outages(
 def _notice(
     quorum: Quorum, node: Node, record: NodeShutdown, troubles: Sequence[Trouble]
 ) -> Problem:
-    name, minutes = name_of(node), RETURN_TIME.seconds // 60
+    name, minutes = node.name, RETURN_TIME.seconds // 60
     state, doing = "is shutting down", "It stops the tasks that cannot move"
     if not node.is_connected:
         state, doing = "is off after an orderly shutdown", ""
@@ -60,5 +59,5 @@ def is_expected(view: View, problem: Problem) -> bool:
     """Whether a volume has one copy only because the other one's node is rebooting."""
     if problem.kind is not ProblemKind.VOLUME_ONE_COPY or not problem.hosts:
         return False
-    away = {name_of(node) for node in view.nodes() if is_shutting_down(view, node.id)}
+    away = {node.name for node in view.nodes() if is_shutting_down(view, node.id)}
     return away.issuperset(problem.hosts)

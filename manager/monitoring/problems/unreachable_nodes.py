@@ -7,7 +7,6 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View, has_mesh
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
@@ -38,7 +37,7 @@ def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
         for peer in peers:
             broken[peer].discard(node.id)
         suspects = {s for s in suspects - {node.id} if broken[s] or s in facts.long_silent}
-        names = sorted(name_of(nodes[peer]) for peer in peers)
+        names = sorted(nodes[peer].name for peer in peers)
         yield _problem(view, node, names, is_silent=node.id in facts.silent)
 
 
@@ -63,7 +62,7 @@ def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, se
 
 
 def _problem(view: View, node: Node, peers: Sequence[str], *, is_silent: bool) -> Problem:
-    name = name_of(node)
+    name = node.name
     explain = _mesh_reason if has_mesh(view) else _reason
     return Problem(
         id=f"unreachable/{node.id}",

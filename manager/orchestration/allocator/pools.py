@@ -106,7 +106,7 @@ def held_by_nodes(nodes: Iterable[Node]) -> Iterator[tuple[str, str]]:
     """Yield (subnet, owner description) for each node's subnet."""
     for node in nodes:
         if node.subnet:
-            yield node.subnet, f"the containers of host {node.hostname or node.id}"
+            yield node.subnet, f"the containers of host {node.name}"
 
 
 def held_by_mesh(view: View) -> Iterator[tuple[str, str]]:

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_in_future
-from manager.orchestration.orchestrator.slots import name_of, stopping
+from manager.orchestration.orchestrator.slots import stopping
 from manager.sidecars import is_blocked, is_living
 from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
@@ -76,14 +76,14 @@ def _begin(record: NodeShutdown | None, node: Node, boot_id: str, now: datetime)
         began_at=now,
     )
     if record is None:
-        return _deciding(Create(new), reason=shutdown_reason(name_of(node)))
+        return _deciding(Create(new), reason=shutdown_reason(node.name))
     if record.boot_id != boot_id:
         new = replace(new, guard=record.guard)
     elif record.began_at is None or is_in_future(record.began_at, now):
         new = replace(record, began_at=now, updated_at=now)
     else:
         return NOTHING
-    return _deciding(Update(new), reason=shutdown_reason(name_of(node)))
+    return _deciding(Update(new), reason=shutdown_reason(node.name))
 
 
 def advance(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -173,7 +173,7 @@ def _is_proxy(task: Task) -> bool:
 
 
 def _stops(tasks: list[Task], node: Node, now: datetime) -> Iterator[Update]:
-    reason = shutdown_reason(name_of(node))
+    reason = shutdown_reason(node.name)
     for task in tasks:
         yield Update(
             replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)

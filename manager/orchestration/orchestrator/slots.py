@@ -84,13 +84,13 @@ def why_it_must_leave(view: View, task: Task) -> str | None:
     if node is None:
         return f"node {task.node_id} was removed"
     if node.state is NodeState.DOWN:
-        return f"node {name_of(node)} is down"
+        return f"node {node.name} is down"
     if node.spec.availability == Availability.DRAIN:
-        return f"node {name_of(node)} is drained"
+        return f"node {node.name} is drained"
     if task.moves:
         return task.moves
     if _never_accepted(node, task):
-        return f"node {name_of(node)} lost its session before it took the task"
+        return f"node {node.name} lost its session before it took the task"
     return why_it_follows_owner(view, task)
 
 
@@ -107,11 +107,6 @@ def unreachable(view: View, task: Task) -> bool:
     """Whether no agent can stop the task: its node is down, gone or never accepted it."""
     node = view.node(task.node_id) if task.node_id is not None else None
     return node is None or node.state is NodeState.DOWN or _never_accepted(node, task)
-
-
-def name_of(node: Node) -> str:
-    """Return the node's hostname, or its id if it has none."""
-    return node.hostname or node.id
 
 
 def may_restart(task: Task, history: Sequence[Task]) -> bool:

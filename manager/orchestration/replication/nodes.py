@@ -187,7 +187,7 @@ def why_no_second_node(
 ) -> str:
     """Explain why no node but the primary can hold a copy."""
     reasons = [
-        f"{node.hostname or node.id}: {why_not_for_copies(view, node, sizes, specs)}"
+        f"{node.name}: {why_not_for_copies(view, node, sizes, specs)}"
         for node in view.nodes()
         if node.id != primary
     ]

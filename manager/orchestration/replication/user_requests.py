@@ -78,7 +78,7 @@ def _begin(view: View, request: VolumeRequest, now: datetime, ids: IdSource) -> 
     if node is None or not has_plain_volume(view, node.id, name):
         return f"the node no longer has a plain volume named {name}"
     if why := nodes.obstacle(view, node, new[0].size):
-        return f"node {node.hostname or node.id} cannot hold a copy: {why}"
+        return f"node {node.name} cannot hold a copy: {why}"
     return create(view, new, node.id, Phase.CONVERTING, now, ids)
 
 
@@ -122,7 +122,7 @@ def _move(
     why = nodes.why_not_primary(view, node, group.specs)
     if node.spec.availability == Availability.PAUSE or node.id not in record.current:
         why = why or nodes.why_not_for_copies(view, node, sizes, ())
-    return f"it cannot move to {node.hostname or node.id}: {why}" if why else []
+    return f"it cannot move to {node.name}: {why}" if why else []
 
 
 def _promote(

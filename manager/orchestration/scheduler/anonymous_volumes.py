@@ -58,7 +58,7 @@ def replacing(
     view: View, service: Service, node: Node, names: Mapping[str, str], now: datetime
 ) -> Iterator[Change]:
     """Yield changes that record new anonymous volumes and mark the old as outdated."""
-    record, hostname = view.keyed(AnonymousVolumes, service.id), node.hostname or node.id
+    record, hostname = view.keyed(AnonymousVolumes, service.id), node.name
     if record is None:
         identity = AnonymousVolumes.id_for(service.id)
         if names:

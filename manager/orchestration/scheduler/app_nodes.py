@@ -204,7 +204,7 @@ class AppNodes:
         if free := frozenset(node for node in nodes if not peers[node] and not refused(node)):
             return choice._replace(only=free)
         return Choice(
-            wait=f"waits for node {home.hostname or home.id} ({REBOOTING}), since no node"
+            wait=f"waits for node {home.name} ({REBOOTING}), since no node"
             " without a member of its cluster can run it"
         )
 
@@ -227,7 +227,7 @@ class AppNodes:
         node = self._view.node(home)
         if node is None or not meets_constraints(spec, node) or not (why := refused(home)):
             return ""
-        hostname = node.hostname or node.id
+        hostname = node.name
         if spec.name in group.linked:
             if is_abandoned(self._view, spec, home, hostname):
                 return ""

@@ -77,7 +77,7 @@ def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
     node = view.node(newest.node_id) if newest is not None and newest.node_id else None
     if node is None or pinned not in (None, node.id):
         return rule
-    hostname = node.hostname or node.id
+    hostname = node.name
     if is_abandoned(view, service.spec, node.id, hostname):
         return rule
     return replace(rule, nodes={node.id: hostname}, lacking=())

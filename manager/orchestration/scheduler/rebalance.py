@@ -214,7 +214,7 @@ class _ServiceMoves:
             return
         last = [task for task in tasks if task.node_id == source.id][-1]
         if target := self._place(last, [node for node in stable if node != source.id]):
-            name = source.hostname or source.id
+            name = source.name
             self._mark(last, target, f"another node has fewer tasks of the service than {name}")
 
     def _place(self, task: Task, nodes: Sequence[NodeID]) -> NodeID | None:

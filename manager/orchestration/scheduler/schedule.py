@@ -463,7 +463,7 @@ class SchedulingPass:
         lost = self._view.task(task.replaces) if task.replaces is not None else None
         node = self._view.node(lost.node_id) if lost and lost.node_id else None
         if lost is not None and node is not None and awaits_successor(self._view, lost):
-            reason = f"node {node.hostname or node.id} is down"
+            reason = f"node {node.name} is down"
             yield Update(
                 msgspec.structs.replace(
                     lost, desired_state=TaskState.SHUTDOWN, updated_at=self._now, reason=reason

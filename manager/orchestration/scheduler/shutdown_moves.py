@@ -40,7 +40,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if record.stage not in (Stage.MOVING, Stage.MOVED):
         return NOTHING
     free = [task for task in tasks if not task.moves and _is_portable(view, task)]
-    why = shutdown_reason(node.hostname or node.id)
+    why = shutdown_reason(node.name)
     return _marking(_with_room_elsewhere(view, free, now), why, why, now)
 
 

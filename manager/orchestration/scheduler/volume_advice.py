@@ -77,7 +77,7 @@ def why_ruled_out(spec: ServiceSpec, node: Node) -> str:
     if not (key := label_of(unmet)):
         return why
     change = (f"{key}={unmet.value}",) if unmet.equal else ("--rm", key)
-    command = join(("shoal", "node", "label", node.hostname or node.id, *change))
+    command = join(("shoal", "node", "label", node.name, *change))
     return f"{why}. To allow it, run `{command}`"
 
 

@@ -118,7 +118,7 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
                     slot=task.slot,
                     volume=volume,
                     node_id=node.id,
-                    hostname=node.hostname or node.id,
+                    hostname=node.name,
                     task_created_at=task.created_at,
                 )
 

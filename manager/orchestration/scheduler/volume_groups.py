@@ -45,5 +45,5 @@ def move_command(view: View, volumes: Iterable[str], node: Node, target: str) ->
     names = moving_together(view, volumes, node.id)
     claims = view.all_keyed(VolumeClaim)
     is_ambiguous = any(claim.volume in names and claim.node_id != node.id for claim in claims)
-    source = ("--node", node.hostname or node.id) if is_ambiguous else ()
+    source = ("--node", node.name) if is_ambiguous else ()
     return join(("shoal", "volume", "move", *names, *source, "--to", target))

@@ -71,7 +71,7 @@ class VolumeHosts:
         self._occupied = defaultdict[tuple[str, str], set[NodeID]](set)
         self._specs = defaultdict[str, list[ServiceSpec]](list)
         for node in view.nodes():
-            self._hostnames[node.id] = node.hostname or node.id
+            self._hostnames[node.id] = node.name
             for volume in report_of(view, node.id).local:
                 is_old = (node.id, volume) in self._outdated
                 if not is_old and not is_being_deleted(view, node.id, volume):

@@ -84,6 +84,6 @@ def about_dns(ingress: IngressStatus) -> list[str]:
     hosts = [host for host in ingress.hosts if host.state != "down"]
     live = ", ".join(address for host in hosts for address in host.public_addresses)
     target = ingress.floating_ip or live or "the addresses that `shoal ingress status` shows"
-    if ingress.proxies and (ingress.proxies.trusted_proxies or ingress.proxies.proxy_protocol):
+    if ingress.proxies and ingress.proxies.has_proxies:
         return [f"Point your load balancer, CDN or tunnel to {target}."]
     return [f"Point the DNS records of {first_names(domains, _NAMED)} to {target}."]

@@ -49,7 +49,7 @@ def print_proxies(status: IngressStatus) -> None:
     for flag, name, _ in _FLAGS:
         if ranges := getattr(status.proxies, name):
             print(f"  {flag} {','.join(ranges)}")
-    if status.proxies.trusted_proxies or status.proxies.proxy_protocol:
+    if status.proxies.has_proxies:
         print(f"Health check for load balancers: http://NODE_IP{HEALTH_PATH}")
     for warning in status.proxies.warnings:
         print(f"Warning: {warning}.")

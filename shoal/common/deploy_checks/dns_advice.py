@@ -78,8 +78,7 @@ def advice_for_new_domain(status: IngressStatus) -> str:
 
 
 def _is_behind_proxy(status: IngressStatus) -> bool:
-    proxies = status.proxies
-    return proxies is not None and bool(proxies.trusted_proxies or proxies.proxy_protocol)
+    return status.proxies is not None and status.proxies.has_proxies
 
 
 def _records(kind: str, addresses: list[str]) -> str:

@@ -53,6 +53,10 @@ class ProxyStatus(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name)
     proxy_protocol: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
 
+    @property
+    def has_proxies(self) -> bool:
+        return bool(self.trusted_proxies or self.proxy_protocol)
+
 
 class IngressHost(msgspec.Struct, frozen=True, kw_only=True, rename=docker_name):
     """A node; `state` is `running`, `starting`, `failed`, `down`, or `forwarding` to others.

@@ -23,7 +23,6 @@ from manager.apps.specs.readiness import readiness_of
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import ingress_nodes
-from manager.orchestration.orchestrator.slots import name_of
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.clock import monotonic
@@ -133,7 +132,7 @@ async def _why_nodes_cannot(view: View, ask_agent: AskAgent) -> str:
     old = await old_nodes(ask_agent, ready, Capability.CANARIES)
     if not old:
         return ""
-    then = f", then run {_REPLACE_TRAEFIK}" if any(name_of(n) in old for n in proxies) else ""
+    then = f", then run {_REPLACE_TRAEFIK}" if any(n.name in old for n in proxies) else ""
     return f"a canary needs Shoal 0.3: upgrade {', '.join(old)}{then}"
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.member_groups import groups_of_specs
-from manager.orchestration.orchestrator.slots import compare_specs, creation_order, name_of
+from manager.orchestration.orchestrator.slots import compare_specs, creation_order
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.volume_claims import (
     has_started,
@@ -93,7 +93,7 @@ def _member(view: View, target: Target, step: ServiceStep, rules: Sequence[PathR
             node.id
             for node in view.nodes()
             if meets_constraints(spec, node)
-            and not is_abandoned(view, spec, node.id, name_of(node))
+            and not is_abandoned(view, spec, node.id, node.name)
         ),
         rules={rule.path: rule for rule in rules},
         must_exist=must_exist,

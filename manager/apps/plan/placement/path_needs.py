@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from manager.apps.plan.placement.crowding import why_too_many
 from manager.apps.plan.placement.members import Member, nodes_using
-from manager.orchestration.orchestrator.slots import name_of
 from manager.orchestration.scheduler.path_pins import pinned_node
 from manager.orchestration.scheduler.volume_claims import is_abandoned
 from manager.view import View
@@ -286,7 +285,7 @@ def _pins(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
 def _earlier_nodes(view: View, need: PathNeed) -> Iterator[tuple[NodeID, str]]:
     member = need.member
     for node in filter(None, map(view.node, need.using)):
-        yield node.id, name_of(node)
+        yield node.id, node.name
     record = view.keyed(AppPlacement, app_of(member.spec.labels))
     stored = record.paths.items() if record is not None else ()
     for service, rules in sorted(stored, key=lambda entry: entry[0] != member.name):

@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.model.api.host_paths import OLD_VERSION
 from shoal.model.apps.placement import PathRule, PathUse
@@ -26,7 +25,7 @@ def node_names(view: View, nodes: Iterable[NodeID]) -> str:
 
 def _name(view: View, identity: NodeID) -> str:
     node = view.node(identity)
-    return name_of(node) if node is not None else identity
+    return node.name if node is not None else identity
 
 
 class PathOutcome:

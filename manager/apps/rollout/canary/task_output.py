@@ -3,7 +3,6 @@
 import msgspec
 
 from manager.agents.node_queries import AskAgent, NodeQueries
-from manager.orchestration.orchestrator.slots import name_of
 from manager.view import View
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
@@ -52,7 +51,7 @@ async def failed_task(view: View, ask_agent: AskAgent, task: Task) -> FailedTask
     return FailedTask(
         id=task.id,
         name=task.name,
-        node=name_of(node) if node is not None else "",
+        node=node.name if node is not None else "",
         log_lines=tuple(line[:_LINE_LENGTH] for line in lines),
     )
 
