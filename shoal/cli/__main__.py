@@ -35,6 +35,7 @@ GROUPS = {
         Verb(
             "deploy", "shoal.cli.apps.deploy", "build and deploy the project in this directory"
         ),
+        Verb("git", "shoal.cli.git.command", "deploy each push to a git repository"),
         Verb("status", "shoal.cli.apps.status", "show problems and the state of each app"),
         Verb("ps", "shoal.cli.apps.ps", "list apps, or an app's services and tasks"),
         Verb("logs", "shoal.cli.apps.logs", "show the logs of an app or a service"),

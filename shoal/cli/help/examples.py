@@ -6,6 +6,16 @@ shoal deploy --domain shop.example.com
 shoal deploy --dry-run
 shoal deploy --canary 10
 shoal deploy --preview
+shoal git add shop git@git.example.com:acme/shop.git --domain shop.example.com
+shoal git add shop URL --review 'feature/*' --review-domain review.example.com
+shoal git add wiki URL --path wiki --refresh @weekly
+shoal git add blog https://git.example.com/acme/blog.git --token-stdin < token.txt
+shoal git ls
+shoal git ls shop
+shoal git logs shop --follow
+shoal git sync shop
+shoal git sync shop --branch feature/cart --yes
+shoal git rm shop
 shoal status
 shoal status --app shop --json
 shoal ps

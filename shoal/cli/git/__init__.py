@@ -1,0 +1,1 @@
+"""`shoal git`: the repositories from which the cluster deploys apps."""

@@ -1,0 +1,164 @@
+"""`shoal git logs` and `shoal git sync`: follows a deploy that the cluster runs."""
+
+import argparse
+import asyncio
+import math
+from collections.abc import Callable
+from contextlib import aclosing
+
+from shoal.cli.apps.display import say
+from shoal.cli.apps.display_text import plain_text
+from shoal.cli.apps.targets import named_app
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import first_error
+from shoal.cli.client.json_lines import json_lines
+from shoal.cli.confirmation import confirm_warnings
+from shoal.cli.git.listing import LIVE, commit_text
+from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
+from shoal.model.api.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
+from shoal.model.api.git_sources import (
+    BranchState,
+    BranchStatus,
+    LogEvent,
+    SourceStatus,
+    SyncRequest,
+)
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+
+_RUNNING = (BranchState.QUEUED, BranchState.DEPLOYING)
+_RECONNECT_SECONDS = 60
+_RETRY_SECONDS = 1
+
+
+async def logs(client: Client, arguments: argparse.Namespace) -> int:
+    app = await named_app(client, arguments, arguments.app)
+    log = _Log(client, app, arguments.branch, lambda line: print(plain_text(line), flush=True))
+    status = await (log.follow() if arguments.follow else log.read(follow=False))
+    say(_outcome(status))
+    return 0
+
+
+async def sync(client: Client, arguments: argparse.Namespace) -> int:
+    """Deploy the newest commit. `--yes` accepts one list of risks, the waiting one if any."""
+    app, branch = await named_app(client, arguments, arguments.app), arguments.branch
+
+    async def deploy(accepted: BranchStatus | None = None) -> BranchStatus:
+        confirmed = tuple(risk.message for risk in accepted.risks) if accepted else ()
+        request = SyncRequest(branch=branch, confirmed=confirmed)
+        source = await client.call(
+            "POST", SOURCE_SYNC.path(app=app), SourceStatus, body=request
+        )
+        return await await_result(client, app, branch, polled_branch(source, branch))
+
+    status = _branch(await client.get(SOURCE_STATUS.path(app=app), SourceStatus), branch)
+    if not (arguments.yes and status and status.state == BranchState.UNCONFIRMED):
+        status = await deploy()
+    while status.state == BranchState.UNCONFIRMED:
+        warnings = [risk.message for risk in status.risks]
+        await confirm_warnings(warnings, "deploy", is_confirmed=arguments.yes)
+        status = await deploy(status)
+        if arguments.yes:
+            break
+    return report(status)
+
+
+def polled_branch(source: SourceStatus, name: str) -> BranchStatus:
+    """Return a branch as the last poll has seen it. Raise if that poll has failed."""
+    if reason := source.paused or source.error:
+        raise FailedPrecondition(f"{source.app} is not deployed from {source.url}: {reason}")
+    if status := _branch(source, name):
+        return status
+    raise NotFound(f"{source.app} follows no branch {name or source.branch} of {source.url}")
+
+
+async def await_result(
+    client: Client, app: str, branch: str, status: BranchStatus
+) -> BranchStatus:
+    """Show the log of a deploy that has not ended yet, and return its result."""
+    if status.state not in _RUNNING:
+        return status
+    try:
+        return await _Log(client, app, branch, say).follow()
+    except asyncio.CancelledError:
+        say(f"\nInterrupted. The deploy continues in the cluster: see `shoal git ls {app}`.")
+        raise
+
+
+def report(status: BranchStatus) -> int:
+    """Print a deploy's result, and return the exit status."""
+    if status.state not in LIVE:
+        for risk in status.risks:
+            say(risk.warning)
+        say(f"shoal: {_outcome(status)}")
+        return 1
+    print(printable(f"{status.app} runs {commit_text(status.commit)}"))
+    for url in status.urls:
+        print(f"  {printable(url)}")
+    return 0
+
+
+def _outcome(status: BranchStatus) -> str:
+    what = printable(f"commit {status.commit.id[:7]} of {status.branch}: {status.state}")
+    return f"{what}: {status.message}" if status.message else what
+
+
+def _branch(source: SourceStatus, name: str) -> BranchStatus | None:
+    if name in ("", source.branch):
+        return source.head
+    return next((review for review in source.reviews if review.branch == name), None)
+
+
+class _Log:
+    """A deploy's log. Each request begins at its first line, but no line is shown twice."""
+
+    def __init__(
+        self, client: Client, app: str, branch: str, show: Callable[[str], None]
+    ) -> None:
+        self._client = client
+        self._path = SOURCE_LOG.path(app=app)
+        self._branch = branch
+        self._show = show
+        self._shown: list[str] = []
+        self._give_up_at = math.inf
+
+    async def follow(self) -> BranchStatus:
+        """Read to the deploy's end, also while a manager restarts or a leader is elected."""
+        while True:
+            try:
+                with first_error():
+                    return await self.read(follow=True)
+            except Unavailable as error:
+                if self._give_up_at == math.inf:
+                    say(f"Retrying: {error}")
+                    self._give_up_at = monotonic() + _RECONNECT_SECONDS
+                elif monotonic() > self._give_up_at:
+                    raise
+            await asyncio.sleep(_RETRY_SECONDS)
+
+    async def read(self, *, follow: bool) -> BranchStatus:
+        query = {"branch": self._branch, "follow": str(int(follow))}
+        position = 0
+        async with (
+            self._client.stream("GET", self._path, query=query) as chunks,
+            aclosing(json_lines(chunks, LogEvent)) as events,
+        ):
+            async for event in events:
+                self._give_up_at = math.inf
+                if event.restarts:
+                    position = 0
+                    self._forget(position)
+                for line in event.lines:
+                    if self._shown[position : position + 1] != [line]:
+                        self._forget(position)
+                        self._shown.append(line)
+                        self._show(line)
+                    position += 1
+                if event.status:
+                    return event.status
+        raise Unavailable(f"the manager at {self._client.url} has stopped responding")
+
+    def _forget(self, position: int) -> None:
+        if self._shown[position:]:
+            say("The deploy has begun again.")
+            del self._shown[position:]

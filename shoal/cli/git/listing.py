@@ -1,0 +1,105 @@
+"""`shoal git ls`, and the settings that `shoal git add` prints."""
+
+import argparse
+from collections.abc import Iterator
+
+import msgspec
+
+from shoal.cli.apps.app_selection import app_flag
+from shoal.cli.apps.display import say
+from shoal.cli.apps.targets import named_app
+from shoal.cli.client.api import Client
+from shoal.cli.tables import print_table
+from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable, printable_lines
+from shoal.model.api.git_routes import SOURCE_LIST, SOURCE_STATUS
+from shoal.model.api.git_sources import BranchState, BranchStatus, SourceStatus
+from shoal.model.apps.records import Commit
+from shoal.model.formats.wording import ago
+
+LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
+_SUBJECT_LENGTH = 50
+
+
+async def show(client: Client, arguments: argparse.Namespace) -> int:
+    is_one = bool(arguments.app or app_flag(arguments))
+    if is_one:
+        app = await named_app(client, arguments, arguments.app)
+        sources = [await client.get(SOURCE_STATUS.path(app=app), SourceStatus)]
+    else:
+        sources = await client.get(SOURCE_LIST.path(), list[SourceStatus])
+    if arguments.json:
+        print(msgspec.json.encode(sources).decode())
+        return 0
+    if not sources:
+        print("No app is deployed from git: add one with `shoal git add APP URL`.")
+        return 0
+    print_table(
+        ("APP", "BRANCH", "RESULT", "URL", "POLLED", "COMMIT"),
+        (row for source in sources for row in _rows(source)),
+    )
+    for source in sources:
+        for app, remark in _remarks(source):
+            print(printable_lines(f"\n{app}: {remark}"))
+    if is_one:
+        print()
+        print_settings(sources[0])
+    return 0
+
+
+def print_settings(source: SourceStatus) -> None:
+    """Print what the source follows, and what the git server's admin needs."""
+    rows = [
+        ("Repository", source.url),
+        ("Branch", source.branch),
+        ("Path", source.path),
+        ("Files", ", ".join(source.files)),
+        ("Review apps", ", ".join(source.review)),
+        ("Review domain", source.review_domain),
+        ("Refresh", source.refresh),
+        *(("Host key", fingerprint) for fingerprint in source.host_keys),
+    ]
+    width = max(len(name) for name, value in rows if value) + 1
+    for name, value in rows:
+        if value:
+            print(f"{name + ':':{width}} {printable(value)}")
+    if source.deploy_key:
+        print("\nDeploy key; add it in the repository's settings, without write access:")
+        print(f"  {printable(source.deploy_key)}")
+    if source.webhook_url:
+        print("\nWebhook; optional, it saves the wait for the next poll. Keep it secret:")
+        print(f"  {printable(source.webhook_url)}", flush=True)
+    for notice in source.notices:
+        say(notice)
+
+
+def commit_text(commit: Commit) -> str:
+    subject = commit.message
+    if len(subject) > _SUBJECT_LENGTH:
+        subject = f"{subject[: _SUBJECT_LENGTH - 3]}..."
+    return printable(f"{commit.id[:7]} {subject}")
+
+
+def _branches(source: SourceStatus) -> Iterator[BranchStatus]:
+    return filter(None, (source.head, *source.reviews))
+
+
+def _rows(source: SourceStatus) -> Iterator[tuple[str, ...]]:
+    polled = ago(source.polled, SystemClock().now()) if source.polled else "never"
+    if source.paused or source.error:
+        polled = "paused" if source.paused else f"failed {polled}"
+    if source.head is None:
+        yield source.app, source.branch or "-", "-", "-", polled, "-"
+    for branch in _branches(source):
+        urls = ",".join(branch.urls) or "-"
+        yield branch.app, branch.branch, branch.state, urls, polled, commit_text(branch.commit)
+
+
+def _remarks(source: SourceStatus) -> Iterator[tuple[str, str]]:
+    """Yield by app why its newest commit may not be live."""
+    if reason := source.paused or source.error:
+        yield source.app, reason
+    for branch in _branches(source):
+        if branch.message and branch.state not in LIVE:
+            warnings = (risk.warning for risk in branch.risks)
+            yield branch.app, "\n".join((branch.message, *warnings))

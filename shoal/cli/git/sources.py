@@ -1,0 +1,115 @@
+"""`shoal git add` and `shoal git rm`."""
+
+import argparse
+from functools import partial
+
+from shoal.cli.apps.app_selection import app_name
+from shoal.cli.apps.display import say
+from shoal.cli.apps.targets import named_app
+from shoal.cli.client.api import Client
+from shoal.cli.confirmation import confirm_warnings
+from shoal.cli.git.deploys import await_result, polled_branch, report
+from shoal.cli.git.listing import print_settings
+from shoal.cli.ingress.certificates import read_pem_files
+from shoal.cli.secret_input import read_secret
+from shoal.common.error_text import printable
+from shoal.model.api.git_routes import SOURCE_REMOVE, SOURCE_SET, SOURCE_STATUS
+from shoal.model.api.git_sources import SourceRequest, SourceStatus
+from shoal.model.errors import InvalidArgument
+from shoal.model.git.reviews import DEFAULT_LIMIT
+
+_NONE = "none"
+
+
+def add_settings(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
+    add_list = partial(add, action="append")
+    add("app", type=app_name, metavar="APP", help="the app, which need not exist yet")
+    add("url", metavar="URL", help="USER@HOST:PATH, ssh://USER@HOST:PORT/PATH or https://...")
+    add("--branch", help="default: the repository's default branch")
+    add("--path", help="the project's directory in the repository")
+    add_list("-f", "--file", metavar="PATH", help="a compose file in it; several are merged")
+    add_list("--profile", help="enable the services of this profile")
+    add_list("--domain", metavar="[SERVICE=]DOMAIN", help="serve the app at https://DOMAIN")
+    add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
+    add_list("--review", metavar="PATTERN", help="give each matching branch a review app")
+    add("--review-domain", metavar="DOMAIN", help="serve review apps one label below it")
+    add("--review-limit", type=int, metavar="N", help=f"at most N (default: {DEFAULT_LIMIT})")
+    add("--refresh", metavar="SCHEDULE", help="follow moved image tags, such as @weekly")
+    add("--host-key", default="", help="SSH: the server's fingerprint or public key")
+    add("--username", help="HTTPS: the user whose token it is")
+    add(
+        "--token-stdin",
+        "--password-stdin",
+        action="store_true",
+        help="HTTPS: read an access token from standard input, or ask for it",
+    )
+    add("--ca", metavar="FILE", help="HTTPS: also trust this CA")
+    add("-d", "--detach", action="store_true", help="do not wait for the deploy")
+    parser.epilog = f"'{_NONE}' clears --file, --profile, --review, --refresh and --ca."
+
+
+async def add(client: Client, arguments: argparse.Namespace) -> int:
+    app, request = arguments.app, _request(arguments)
+    source = await client.call("PUT", SOURCE_SET.path(app=app), SourceStatus, body=request)
+    print_settings(source)
+    print(flush=True)
+    if source.is_denied and source.deploy_key:
+        say(source.error)
+        print(
+            f"Nothing is deployed from {printable(source.url)} yet: the server does not accept"
+            " the deploy key, or has no such repository.\nAdd the key, then run"
+            f" `shoal git sync {app}` or wait for the next poll."
+        )
+        return 0
+    head = polled_branch(source, "")
+    if arguments.detach:
+        print(f"Not waiting for the deploy: see `shoal git logs {app} --follow`.")
+        return 0
+    return report(await await_result(client, app, "", head))
+
+
+def _request(arguments: argparse.Namespace) -> SourceRequest:
+    if arguments.token_stdin and arguments.ca == "-":
+        raise InvalidArgument("only one of --token-stdin and --ca can read standard input")
+    ca = _setting(arguments.ca)
+    return SourceRequest(
+        url=arguments.url,
+        branch=arguments.branch,
+        path=arguments.path,
+        files=_settings(arguments.file),
+        profiles=_settings(arguments.profile),
+        domains=arguments.domain and tuple(arguments.domain),
+        email=arguments.email,
+        review=_settings(arguments.review),
+        review_domain=arguments.review_domain,
+        review_limit=arguments.review_limit,
+        refresh=_setting(arguments.refresh),
+        host_key=arguments.host_key,
+        username=arguments.username,
+        ca=ca and read_pem_files([ca]),
+        token=read_secret("token") if arguments.token_stdin else None,
+    )
+
+
+def _setting(value: str | None) -> str | None:
+    return "" if value == _NONE else value
+
+
+def _settings(values: list[str] | None) -> tuple[str, ...] | None:
+    return None if values is None else tuple(filter(_setting, values))
+
+
+async def remove(client: Client, arguments: argparse.Namespace) -> int:
+    app = await named_app(client, arguments, arguments.app)
+    source = await client.get(SOURCE_STATUS.path(app=app), SourceStatus)
+    warnings = [
+        f"the review app of {review.branch} is removed with its data"
+        for review in source.reviews
+    ]
+    await confirm_warnings(warnings, "remove the source", is_confirmed=arguments.yes)
+    await client.send("DELETE", SOURCE_REMOVE.path(app=app))
+    print(f"{app} is no longer deployed from {printable(source.url)}; the app itself stays.")
+    if source.deploy_key:
+        print("Remove its deploy key and its webhook from the repository.")
+    return 0
