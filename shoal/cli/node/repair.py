@@ -18,7 +18,13 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_command
 from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
-from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
+from shoal.cli.client.saved_clusters import (
+    SavedCluster,
+    SavedClusters,
+    SavedNode,
+    update_cluster,
+)
+from shoal.cli.client.selection import named_cluster
 from shoal.cli.cluster.forming import HANDSHAKE_SECONDS
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.host_options import (
@@ -74,7 +80,8 @@ async def _run(arguments: argparse.Namespace) -> int:
             if isinstance(error, InvalidArgument | NotFound) or _names_host(arguments):
                 raise
             hosts = await stack.enter_async_context(open_hosts(arguments.hosts))
-            return await _repair(await _manager_among(hosts, stack, error), arguments, hosts)
+            manager = await _manager_among(hosts, named_cluster(arguments), stack, error)
+            return await _repair(manager, arguments, hosts)
         return await _repair(cluster, arguments)
 
 
@@ -83,17 +90,24 @@ def _names_host(arguments: argparse.Namespace) -> bool:
 
 
 async def _manager_among(
-    hosts: Sequence[RemoteHost], stack: AsyncExitStack, failure: ClusterError
+    hosts: Sequence[RemoteHost],
+    named: SavedCluster | None,
+    stack: AsyncExitStack,
+    failure: ClusterError,
 ) -> Client:
     reasons = [str(failure)]
     for host in hosts:
         client = await stack.enter_async_context(host.api())
         try:
-            if (await swarm_state(client)).control_available:
-                print(f"No known manager responds: using {host.name}.", file=sys.stderr)
-                return client
+            state = await swarm_state(client)
         except Unavailable as error:
             reasons.append(str(error))
+            continue
+        if named and all(node.node_id != state.node_id for node in named.candidates):
+            reasons.append(f"{host.name} is not a known node of cluster {named.name}.")
+        elif state.control_available:
+            print(f"No known manager responds: using {host.name}.", file=sys.stderr)
+            return client
     raise Unavailable(
         "\n".join([*reasons, "Add a running manager to the hosts that you name."])
     )

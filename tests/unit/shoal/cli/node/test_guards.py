@@ -2,7 +2,7 @@
 
 import argparse
 from collections.abc import AsyncIterator, Mapping
-from contextlib import aclosing, asynccontextmanager
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -12,13 +12,13 @@ from shoal.cli.__main__ import build_parser
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import socket_directory
 from shoal.cli.client.endpoint import ssh_endpoint
-from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
+from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, edit_clusters
 from shoal.cli.cluster.enrollment import Enrollment
 from shoal.cli.cluster.progress import open_progress
 from shoal.cli.node import removal, repair
 from shoal.model.api import docker_routes
 from shoal.model.api.mesh import MeshHostOptions
-from shoal.model.errors import FailedPrecondition
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.mesh import MeshPeer, MeshTopology
 from tests.unit.manager.api.manager_api import manager_api
 
@@ -91,6 +91,20 @@ async def test_repair_does_not_take_the_peers_from_a_worker() -> None:
     async with host_in({"NodeID": "n", "LocalNodeState": "active"}) as client:
         with pytest.raises(FailedPrecondition, match="ssh://a is not a manager"):
             await repair._repair(client, node_command("repair", "b"))
+
+
+@pytest.mark.parametrize(("saved_id", "is_used"), [("m", True), ("other", False)])
+async def test_repair_falls_back_only_to_a_manager_of_the_named_cluster(saved_id, is_used):
+    saved = SavedCluster(name="prod", nodes=[SavedNode(node_id=saved_id, url="ssh://gone")])
+    host = RunningHost()
+    host.api = lambda: host_in({"NodeID": "m", "ControlAvailable": True})
+    async with AsyncExitStack() as stack:
+        finding = repair._manager_among([host], saved, stack, Unavailable("no response"))
+        if is_used:
+            assert (await finding).url == "ssh://a"
+        else:
+            with pytest.raises(Unavailable, match="a is not a known node of cluster prod"):
+                await finding
 
 
 def test_repair_without_a_quorum_changes_only_the_named_peers() -> None:
