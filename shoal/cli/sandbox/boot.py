@@ -99,6 +99,7 @@ def _detach(
 def enter(host: HostPlan) -> Mapping[str, str]:
     """Move this process into the host; return variables that its programs must get."""
     cgroups.join(host.cgroup, os.getpid())
+    cgroups.create_container_parent(host.container_cgroup.partition("/")[0])
     with (network.NETNS_DIRECTORY / host.netns).open() as namespace:
         try:
             libc.setns(namespace.fileno(), libc.CLONE_NEWNET)

@@ -36,6 +36,19 @@ def join(group: str, pid: int) -> None:
     (directory / "cgroup.procs").write_text(f"{pid}\n")
 
 
+def create_container_parent(group: str) -> None:
+    """On v1, create the parent of all containers' groups with the CPU weight of five hosts.
+
+    The kernel gives each host's session of daemons the weight of a whole top-level group. With
+    that weight for the containers of all hosts together, they starve on a busy machine.
+    """
+    for root in hierarchies():
+        if (root / "cpu.shares").exists():
+            with suppress(FileExistsError, FileNotFoundError):  # other sandboxes come and go
+                (root / group).mkdir()
+                (root / group / "cpu.shares").write_text(f"{5 * 1024}\n")
+
+
 def members(group: str) -> set[int]:
     """Return the PIDs in the group and its descendants, in all hierarchies."""
     found: set[int] = set()
