@@ -4,7 +4,7 @@ import argparse
 import asyncio
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from functools import partial
 from itertools import filterfalse
@@ -54,6 +54,16 @@ _SWITCHES = {
     "--no-cache": "build without the cache",
     "--pull": "always pull the latest base images",
 }
+
+
+class Caller:
+    """The steps in which a deploy from git differs from a user's."""
+
+    def adapt(self, project: Project) -> Project:
+        return project
+
+    def rollout(self, client: Client, app: str, options: DeployOptions) -> RolloutClient:
+        return RolloutClient(client, app, yes=options.yes)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -112,19 +122,21 @@ def run(arguments: argparse.Namespace) -> int:
         say("shoal deploy: error: --watch cannot be combined with --canary or --preview")
         return 2
     try:
-        folder = _folder(arguments)
+        folder = project_folder(arguments, os.environ)
     except UnreadableProject as error:
         if error.app and not arguments.dry_run:
             connect_and_note(arguments, error.app)
         raise
-    return run_with_client(arguments, partial(_main, folder))
+    return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
 
 
-def _folder(arguments: argparse.Namespace) -> ProjectFolder:
+def project_folder(
+    arguments: argparse.Namespace, environment: Mapping[str, str]
+) -> ProjectFolder:
     return ProjectFolder(
         ProjectOptions(
             directory=Path.cwd(),
-            environment=os.environ,
+            environment=environment,
             files=arguments.file,
             stdin=sys.stdin.buffer.read() if STDIN in arguments.file else b"",
             name=arguments.name or app_variable(),
@@ -136,7 +148,9 @@ def _folder(arguments: argparse.Namespace) -> ProjectFolder:
     )
 
 
-async def _main(folder: ProjectFolder, client: Client, arguments: argparse.Namespace) -> int:
+async def deploy_folder(
+    caller: Caller, folder: ProjectFolder, client: Client, arguments: argparse.Namespace
+) -> int:
     options = convert(arguments, DeployOptions, from_attributes=True)
     visit = await check_cluster(client, folder.directory, arguments)
     with ExitStack() as at_end:
@@ -144,14 +158,15 @@ async def _main(folder: ProjectFolder, client: Client, arguments: argparse.Names
             project = await folder.load(client)
             for warning in reversed(warning_notices(project.warnings)):
                 at_end.callback(say, warning)
-            project = await _prepared(project, client, options)
+            project = caller.adapt(await _prepared(project, client, options))
         if options.dry_run:
             return await _dry_run(client, project, options)
+        rollout = caller.rollout(client, project.name, options)
         if not options.watch:
-            return await _deploy(client, project, options, visit)
+            return await _deploy(rollout, project, options, visit)
         async with noting_failure(client, project.name):
             rules = watch_rules(project, services_to_deploy(project, options))
-        status = await _deploy(client, project, options, visit)
+        status = await _deploy(rollout, project, options, visit)
     return status or await _watch(client, project, options, rules)
 
 
@@ -183,9 +198,9 @@ def _release_feature(project: Project, options: DeployOptions) -> str:
 
 
 async def _deploy(
-    client: Client, project: Project, options: DeployOptions, visit: Visit | None = None
+    rollout: RolloutClient, project: Project, options: DeployOptions, visit: Visit | None = None
 ) -> int:
-    rollout = RolloutClient(client, project.name, yes=options.yes)
+    client = rollout.client
     try:
         status = await report(rollout, _build_and_apply(rollout, project, options))
     except (Exception, asyncio.CancelledError):
@@ -212,7 +227,8 @@ async def _build_and_apply(
         files = BindFiles(rollout.client, project, rows)
         request = replace(request, binds=await files.read(request))
         rows.show_unchanged()
-        if request.unbuilt or files.needs_upload:  # validate before the slow build and upload
+        # Validate before the slow build and upload. Only a plan lists confirmed risks again.
+        if request.unbuilt or files.needs_upload or rollout.confirmed:
             plan = await _plan(rollout.client, project, request)
             await rollout.confirm_risks(plan.risks, display)
         built = await build_images(
@@ -276,7 +292,7 @@ async def _watch(
         again = replace(
             options, services=services, no_deps=True, no_cache=False, email="", domain=()
         )
-        await _deploy(client, changed, again)
+        await _deploy(RolloutClient(client, changed.name, yes=options.yes), changed, again)
 
     async def running(service: str) -> Running:
         target = await find_target(client, f"{project.name}/{service}")

@@ -34,7 +34,7 @@ async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
 async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:
     try:
         with first_error():
-            verdict = await work
+            verdict = rollout.outcome = await work
     except asyncio.CancelledError:
         say("\nInterrupted.")
         if rollout.is_stored:
@@ -44,6 +44,7 @@ async def _report_result(rollout: RolloutClient, work: Awaitable[Verdict]) -> in
         await _print_current_state(rollout)
         raise
     except ClusterError as error:
+        rollout.outcome = error
         say(f"shoal: {error}")
         if isinstance(error, BuildFailed):
             _quote(error.last_lines)

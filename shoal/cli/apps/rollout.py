@@ -33,7 +33,7 @@ from shoal.model.api.shoal_routes import (
 )
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import is_warning
-from shoal.model.errors import Unavailable
+from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.units import parse_duration
 
 _RECONNECT_SECONDS = 60
@@ -75,7 +75,8 @@ class RolloutClient:
     """Runs one deploy or rollback; `has_begun` is set once changes may have been made.
 
     `is_stored` is set once the manager has said that it finishes without the client. `warnings`
-    collects the notices that are printed after the result.
+    collects the notices that are printed after the result, and `outcome` is that result.
+    `confirmed` and `request_id` are those of the request; by default the ID is a new one.
     """
 
     def __init__(self, client: Client, app: str, *, yes: bool = False) -> None:
@@ -84,7 +85,9 @@ class RolloutClient:
         self.has_begun = False
         self.is_stored = False
         self.warnings: list[str] = []
-        self._confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
+        self.outcome: Verdict | ClusterError | None = None
+        self.request_id = ""
+        self.confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()
         self._give_up_at = math.inf
         self._is_asking = False
@@ -124,17 +127,17 @@ class RolloutClient:
     async def follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         """Send a request that answers with `DeployEvent`s, and return its verdict."""
         if "request_id" in request.__struct_fields__:  # a retry then only follows the rollout
-            request = replace(request, request_id=os.urandom(12).hex())
+            request = replace(request, request_id=self.request_id or os.urandom(12).hex())
         return await self._retrying(partial(self._follow, route, request, display), display)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
         """Ask the user to confirm new risky changes, if prompting is enabled."""
-        if self._confirmed is None:
+        if self.confirmed is None:
             return
-        if new := [risk for risk in risks if risk.message not in self._confirmed]:
+        if new := [risk for risk in risks if risk.message not in self.confirmed]:
             with display.paused():
                 await confirm([risk.warning for risk in new])
-            self._confirmed += tuple(risk.message for risk in new)
+            self.confirmed += tuple(risk.message for risk in new)
 
     async def _retrying(
         self, step: Callable[[], Awaitable[Verdict]], display: Display
@@ -161,7 +164,7 @@ class RolloutClient:
     async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         while True:
             if "confirmed" in request.__struct_fields__:
-                request = replace(request, confirmed=self._confirmed)
+                request = replace(request, confirmed=self.confirmed)
             last = await self._send(route, request, display)
             if last.verdict is not None:
                 return last.verdict
