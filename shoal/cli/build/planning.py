@@ -69,7 +69,7 @@ class _Planner:
         self._producers: defaultdict[str, list[str]] = defaultdict(list)  # by image name
         for name, service in self._services.items():
             for image in image_names(project, name) if "build" in service else ():
-                self._producers[_full_name(image)].append(name)
+                self._producers[full_name(image)].append(name)
 
     def add(self, names: Iterable[str]) -> None:
         """Add the builds of the services and of their `additional_contexts`."""
@@ -113,7 +113,7 @@ class _Planner:
         return {name: self._with_own_name(name) for name in order if name in self._builds}
 
     def _use_build_of(self, name: str, image: str, context: str) -> None:
-        producers = self._producers.get(_full_name(image), [])
+        producers = self._producers.get(full_name(image), [])
         if name in producers:  # it extends an image, and keeps that image's name
             return
         for other in [
@@ -139,7 +139,7 @@ class _Planner:
     def _with_own_name(self, name: str) -> BuildSettings:
         """Add a service-specific tag if a different build uses the same image name."""
         settings = self._builds[name]
-        others = self._producers[_full_name(settings.tags[0])]
+        others = self._producers[full_name(settings.tags[0])]
         recipe = _recipe(self._services[name])
         if all(_recipe(self._services[other]) == recipe for other in others):
             return settings
@@ -162,11 +162,11 @@ def _named_images(settings: BuildSettings) -> Iterator[tuple[str, str]]:
         images = used_images(dockerfile, settings.args, settings.target)
     except ClusterError:
         return  # the build reports it, with the lines of the Dockerfile
-    contexts = {_full_name(name) for name in settings.additional_contexts}
-    stages = {_full_name(stage.name) for stage in dockerfile.stages}
+    contexts = {full_name(name) for name in settings.additional_contexts}
+    stages = {full_name(stage.name) for stage in dockerfile.stages}
     for image in images:
-        if _full_name(image) not in contexts:
-            yield image, "" if _full_name(image) in stages else image
+        if full_name(image) not in contexts:
+            yield image, "" if full_name(image) in stages else image
 
 
 def _parsed_dockerfile(settings: BuildSettings) -> Dockerfile | None:
@@ -193,7 +193,7 @@ def _recipe(service: Mapping[str, Any]) -> object:
     return build, service.get("platform")
 
 
-def _full_name(image: str) -> str:
+def full_name(image: str) -> str:
     """Normalize an image name; return an invalid name unchanged."""
     try:
         return parse_reference(image).tagged().full
