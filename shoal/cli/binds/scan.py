@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from shoal.cli.binds.edits import Comparison, Edits, settings_among
 from shoal.cli.binds.entries import Entry, Source, entry_of
 from shoal.cli.binds.git import has_history, tracked_files
+from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.relative_binds import leaves_project, real_source
 from shoal.model.apps.project_binds import (
     MAX_CONTENT_BYTES,
@@ -78,6 +79,7 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
         ClusterError: something is unreadable or too large, or a symlink leaves the project.
     """
     source = Source(label=root.path, path=real_source(project, root.path))
+    check_readable(source.path, root.path)
     if leaves_project(project, root.path):
         raise InvalidArgument(
             f"{root.path} points outside the project through a symlink, to {source.path}. In"

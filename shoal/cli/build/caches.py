@@ -16,6 +16,7 @@ from typing_extensions import override
 from proto.buildkit import content_pb2, content_pb2_grpc, control_pb2
 from shoal.cli.build.file_service import read_chunks
 from shoal.cli.build.settings import BuildSettings, parse_cache
+from shoal.cli.compose.checkout import is_confined
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument
 
@@ -50,10 +51,9 @@ class Caches(content_pb2_grpc.ContentServicer):
         self._readable: dict[str, Path] = {}
         self._writable: dict[str, Path] = {}
         self._tags: list[tuple[Path, str]] = []
-        sources = self._supported("cache_from", settings.cache_from, ("registry", "local"))
-        targets = self._supported(
-            "cache_to", settings.cache_to, ("registry", "local", "inline")
-        )
+        kinds = ("registry",) if is_confined() else ("registry", "local")  # a job keeps no file
+        sources = self._supported("cache_from", settings.cache_from, kinds)
+        targets = self._supported("cache_to", settings.cache_to, (*kinds, "inline"))
         self.options = control_pb2.CacheOptions(
             Imports=[_entry(found) for source in sources if (found := self._source(source))],
             Exports=[_entry(self._target(target)) for target in targets],

@@ -2,8 +2,10 @@
 
 from pathlib import Path
 
+from shoal.cli.build.file_listing import FileFilter
 from shoal.cli.build.settings import BuildSettings
 from shoal.cli.build.solve_request import CONTEXT, DOCKERFILE, directory_name, dockerfile_name
+from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.local_files import read_file
 from shoal.cli.compose.project import Project
 from shoal.common.compose.file_paths import is_remote
@@ -20,7 +22,9 @@ def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
     found = {directory_name(path): Path(path) for path in settings.local_contexts.values()}
     if not is_remote(settings.context):
         found[CONTEXT] = Path(settings.context)
-    for path in found.values():
+    ignored = ignored_files(settings) if settings.has_local_dockerfile else []
+    for name, path in found.items():
+        check_readable(path, str(path), FileFilter(ignored if name == CONTEXT else ()).ignores)
         if not path.is_dir():
             raise InvalidArgument(f"the build context {path} is not a directory")
     if settings.has_local_dockerfile:
@@ -28,7 +32,7 @@ def served_directories(settings: BuildSettings, work: Path) -> dict[str, Path]:
         copy = found[DOCKERFILE] = work / DOCKERFILE
         copy.mkdir()
         (copy / name).write_bytes(content)
-        (copy / f"{name}.dockerignore").write_bytes("\n".join(ignored_files(settings)).encode())
+        (copy / f"{name}.dockerignore").write_bytes("\n".join(ignored).encode())
     return found
 
 

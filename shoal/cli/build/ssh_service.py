@@ -13,6 +13,7 @@ from typing_extensions import override
 
 from proto.buildkit import ssh_pb2, ssh_pb2_grpc
 from shoal.cli.client.relay import CHUNK
+from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.local_files import read_file
 from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.unix_connections import open_unix_streams
@@ -76,6 +77,7 @@ async def ssh_agents(
         for number, entry in enumerate(entries):
             name, _, paths = entry.partition("=")
             sockets[name] = Path(paths or environment.get("SSH_AUTH_SOCK", ""))
+            await asyncio.to_thread(check_readable, sockets[name], paths, lambda _: True)
             if await asyncio.to_thread(sockets[name].is_socket):
                 continue
             if not paths:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.cli.compose.checkout import is_confined
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_paths import is_remote
@@ -133,8 +134,11 @@ def _env_files(options: ProjectOptions, directory: Path, reader: FileReader) -> 
 
 
 def _search(start: Path, warnings: list[str]) -> list[Path]:
-    """Find the compose file and its override in a directory or its parents."""
-    for directory in (start, *start.parents):
+    """Find the compose file and its override in a directory or its parents.
+
+    A git source names its directory, and must not get another project of the repository.
+    """
+    for directory in (start,) if is_confined() else (start, *start.parents):
         if found := _first_of(directory, _FILES, warnings):
             if directory != start:
                 warnings.append(f"{start} has no compose file: using {found[0]}")

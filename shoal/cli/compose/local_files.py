@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+from shoal.cli.compose.checkout import check_readable
 from shoal.common.compose.file_reader import STDIN
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.text_encoding import decode_text
@@ -15,6 +16,7 @@ def read_file(path: Path, name: str) -> bytes:
     Raises:
         InvalidArgument: it cannot be read, or is too large.
     """
+    check_readable(path, name)
     try:
         with path.open("rb") as file:
             return _within_limit(file.read(_MAX_SIZE + 1), name)
@@ -44,4 +46,5 @@ class LocalFiles:
 
     def has(self, path: Path) -> bool:
         """Whether a file exists. A directory named `.env` is a Python virtualenv."""
+        check_readable(path, str(path), ignores=lambda _: True)
         return path.exists() and not path.is_dir()
