@@ -40,8 +40,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     logs.add_argument("-f", "--follow", action="store_true", help="wait for the deploy to end")
     for one in (logs, sync):
         one.add_argument("--branch", default="", help="that of a review app")
-    for one in (sync, rm):
-        add_yes_argument(one)
+    add_yes_argument(sync)
 
 
 def run(arguments: argparse.Namespace) -> int:

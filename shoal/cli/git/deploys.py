@@ -26,7 +26,6 @@ from shoal.model.api.git_sources import (
 )
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 
-_RUNNING = (BranchState.QUEUED, BranchState.DEPLOYING)
 _RECONNECT_SECONDS = 60
 _RETRY_SECONDS = 1
 
@@ -43,9 +42,8 @@ async def sync(client: Client, arguments: argparse.Namespace) -> int:
     """Deploy the newest commit. `--yes` accepts one list of risks, the waiting one if any."""
     app, branch = await named_app(client, arguments, arguments.app), arguments.branch
 
-    async def deploy(accepted: BranchStatus | None = None) -> BranchStatus:
-        confirmed = tuple(risk.message for risk in accepted.risks) if accepted else ()
-        request = SyncRequest(branch=branch, confirmed=confirmed)
+    async def deploy(commit: str = "", confirmed: tuple[str, ...] = ()) -> BranchStatus:
+        request = SyncRequest(branch=branch, commit=commit, confirmed=confirmed)
         source = await client.call(
             "POST", SOURCE_SYNC.path(app=app), SourceStatus, body=request
         )
@@ -55,9 +53,9 @@ async def sync(client: Client, arguments: argparse.Namespace) -> int:
     if not (arguments.yes and status and status.state == BranchState.UNCONFIRMED):
         status = await deploy()
     while status.state == BranchState.UNCONFIRMED:
-        warnings = [risk.message for risk in status.risks]
+        warnings = tuple(risk.message for risk in status.risks)
         await confirm_warnings(warnings, "deploy", is_confirmed=arguments.yes)
-        status = await deploy(status)
+        status = await deploy(status.commit.id, warnings)
         if arguments.yes:
             break
     return report(status)
@@ -65,8 +63,12 @@ async def sync(client: Client, arguments: argparse.Namespace) -> int:
 
 def polled_branch(source: SourceStatus, name: str) -> BranchStatus:
     """Return a branch as the last poll has seen it. Raise if that poll has failed."""
-    if reason := source.paused or source.error:
-        raise FailedPrecondition(f"{source.app} is not deployed from {source.url}: {reason}")
+    if source.paused:
+        raise FailedPrecondition(f"the source of {source.app} is {source.paused}")
+    if source.error:
+        raise FailedPrecondition(
+            f"the source of {source.app} is stored, but its poll has failed: {source.error}"
+        )
     if status := _branch(source, name):
         return status
     raise NotFound(f"{source.app} follows no branch {name or source.branch} of {source.url}")
@@ -75,8 +77,8 @@ def polled_branch(source: SourceStatus, name: str) -> BranchStatus:
 async def await_result(
     client: Client, app: str, branch: str, status: BranchStatus
 ) -> BranchStatus:
-    """Show the log of a deploy that has not ended yet, and return its result."""
-    if status.state not in _RUNNING:
+    """Show the log of a deploy that runs or has failed, and return its result."""
+    if status.state not in (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.FAILED):
         return status
     try:
         return await _Log(client, app, branch, say).follow()

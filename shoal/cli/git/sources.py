@@ -7,13 +7,12 @@ from shoal.cli.apps.app_selection import app_name
 from shoal.cli.apps.display import say
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.confirmation import confirm_warnings
 from shoal.cli.git.deploys import await_result, polled_branch, report
 from shoal.cli.git.listing import print_settings
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
 from shoal.common.error_text import printable
-from shoal.model.api.git_routes import SOURCE_REMOVE, SOURCE_SET, SOURCE_STATUS
+from shoal.model.api.git_routes import SOURCE_REMOVE, SOURCE_SET
 from shoal.model.api.git_sources import SourceRequest, SourceStatus
 from shoal.model.errors import InvalidArgument
 from shoal.model.git.reviews import DEFAULT_LIMIT
@@ -102,14 +101,8 @@ def _settings(values: list[str] | None) -> tuple[str, ...] | None:
 
 async def remove(client: Client, arguments: argparse.Namespace) -> int:
     app = await named_app(client, arguments, arguments.app)
-    source = await client.get(SOURCE_STATUS.path(app=app), SourceStatus)
-    warnings = [
-        f"the review app of {review.branch} is removed with its data"
-        for review in source.reviews
-    ]
-    await confirm_warnings(warnings, "remove the source", is_confirmed=arguments.yes)
-    await client.send("DELETE", SOURCE_REMOVE.path(app=app))
+    source = await client.call("DELETE", SOURCE_REMOVE.path(app=app), SourceStatus)
     print(f"{app} is no longer deployed from {printable(source.url)}; the app itself stays.")
-    if source.deploy_key:
-        print("Remove its deploy key and its webhook from the repository.")
+    for notice in source.notices:
+        print(printable(notice))
     return 0

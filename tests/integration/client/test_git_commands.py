@@ -134,6 +134,7 @@ async def test_yes_confirms_the_waiting_risks_and_no_later_ones(shoal, router, s
     answer(router, "GET", f"{GIT}/log", LogEvent(status=waiting("old", "new")))
     status, output = await shoal("sync shop --yes")
     assert (status, [request.confirmed for request in sent]) == (1, [("old",)])
+    assert sent[0].commit == QUEUED.commit.id
     assert "warning: new" in output
 
 
@@ -153,7 +154,7 @@ async def test_sync_asks_about_risks_only_on_a_terminal(shoal, router, sent, mon
     assert [request.confirmed for request in sent] == [(), (), ("data",)]
 
 
-@pytest.mark.parametrize("line", ["ls shop", "logs shop", "sync shop", "rm shop --yes"])
+@pytest.mark.parametrize("line", ["ls shop", "logs shop", "sync shop", "rm shop"])
 async def test_text_from_the_repository_stays_text(shoal, router, line):
     text = "a\x1b]0;title\x07\x9b2J\r\u202eb"
     head = replace(
@@ -181,7 +182,6 @@ async def test_ls_has_a_row_for_each_branch_and_says_what_is_wrong(shoal, router
     assert len(json.loads((await shoal("ls --json"))[1])) == 2
 
 
-async def test_rm_keeps_review_apps_unless_confirmed(shoal, router):
-    answer(router, "GET", GIT, replace(SOURCE, reviews=(LIVE,)))
-    with pytest.raises(FailedPrecondition, match="add --yes"):
-        await shoal("rm shop")
+async def test_rm_says_what_becomes_of_review_apps(shoal, router):
+    answer(router, "DELETE", GIT, replace(SOURCE, notices=("1 review app will be removed",)))
+    assert (await shoal("rm shop"))[1].endswith("stays.\n1 review app will be removed\n")
