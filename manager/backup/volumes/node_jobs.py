@@ -4,15 +4,13 @@ A job lasts as long as its request: cancelling a call stops the job, and the nod
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
-from http import HTTPStatus
-
-import msgspec
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
+from manager.agents.job_streams import job_events
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
 from manager.backup.volumes.repository import Repository
 from manager.control.credentials import registry_auth_of
@@ -21,8 +19,8 @@ from manager.dispatcher.assignments import DecryptedSecrets
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.common.backup.restic import Snapshot
-from shoal.common.engine_http.client import Client, Response
-from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+from shoal.common.engine_http.client import Client
+from shoal.common.engine_http.client_request import Request
 from shoal.model.api import shoal_routes
 from shoal.model.api.route import Route
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
@@ -43,7 +41,6 @@ from shoal.model.volumes.snapshot_content import SnapshotContent
 Progress = Callable[[str], None]
 """Is called with each new step of a job, such as `loading the dump`."""
 
-_SILENT_SECONDS = 120.0
 _SWAP_SECONDS = 600.0
 
 
@@ -202,19 +199,19 @@ class NodeJobs:
         progress: Progress,
     ) -> JobEvent:
         """Return a job's result; its request stays open until `stack` closes."""
-        request = Request("POST", route.path(), [JSON_CONTENT], msgspec.json.encode(job))
-        host = self._name(node)
-        try:
-            async with asyncio.timeout(_SILENT_SECONDS) as silence:
-                sending = agent_client(self._agents, node).send(request)
-                response = await stack.enter_async_context(sending)
-                await _check_accepted(response, host, route)
-                events = await stack.enter_async_context(aclosing(_events(response, host)))
-                return await _result(events, host, silence, progress)
-        except TimeoutError as error:
-            raise Unavailable(
-                f"node {host} has not responded for {_SILENT_SECONDS:.0f} s"
-            ) from error
+        too_old = "a Shoal older than 0.3, which has no scheduled backups of volumes"
+        if route is shoal_routes.JOB_TEST:
+            too_old = "a Shoal older than 0.4, which has no restore tests"
+        events = job_events(self._agents, self._node(node), route, job, JobEvent, too_old)
+        step = ""
+        async for event in await stack.enter_async_context(aclosing(events)):
+            if event.error:
+                raise FailedPrecondition(event.error)
+            if event.backed_up or event.staged or event.tested:
+                return event
+            if event.step != step:
+                progress(step := event.step)
+        raise Unavailable(f"node {self._name(node)} ended the job without a result")
 
     def _secrets(self) -> DecryptedSecrets:
         with_login = (service for service in self._view.services() if service.registry_auth)
@@ -228,40 +225,3 @@ class NodeJobs:
 
     def _name(self, node: NodeID) -> str:
         return self._node(node).name
-
-
-async def _check_accepted(response: Response, host: str, route: Route) -> None:
-    """Raise the node's refusal. A job reports its own errors as events, never as 404."""
-    if response.status == HTTPStatus.NOT_FOUND and route is shoal_routes.JOB_TEST:
-        raise FailedPrecondition(
-            f"node {host} runs a Shoal older than 0.4, which has no restore tests: upgrade it"
-        )
-    if response.status == HTTPStatus.NOT_FOUND:
-        raise FailedPrecondition(
-            f"node {host} runs a Shoal older than 0.3, which has no scheduled backups of"
-            " volumes: upgrade it"
-        )
-    await response.raise_for_status()
-
-
-async def _events(response: Response, host: str) -> AsyncGenerator[JobEvent, None]:
-    async for line in response.lines():
-        try:
-            yield msgspec.json.decode(line, type=JobEvent)
-        except msgspec.MsgspecError as error:
-            raise Unavailable(f"node {host} sent an invalid response: {error}") from error
-
-
-async def _result(
-    events: AsyncIterator[JobEvent], host: str, silence: asyncio.Timeout, progress: Progress
-) -> JobEvent:
-    step = ""
-    async for event in events:
-        silence.reschedule(asyncio.get_running_loop().time() + _SILENT_SECONDS)
-        if event.error:
-            raise FailedPrecondition(event.error)
-        if event.backed_up or event.staged or event.tested:
-            return event
-        if event.step != step:
-            progress(step := event.step)
-    raise Unavailable(f"node {host} ended the job without a result")
