@@ -262,6 +262,7 @@ class Manager:
             )
             backend.backups, backend.traffic = manager.backups, parts.traffic
             backend.image_hosts, backend.dns = parts.image_hosts, parts.env.dns
+            backend.git_sources = lambda: parts.git_sources
             limit_writes(backend, self._config)
             async with EngineServer(cluster_api(backend), identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from manager.agents.connections import AgentConnections
+from manager.agents.git_jobs import run_git_job
 from manager.backup.backups import Backups
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
@@ -80,6 +81,7 @@ class ActiveManager:
             probe_service=partial(probe_service, memory, host.clock),
             free_disk=lambda: shutil.disk_usage(config.state).free,
             follow_traffic=partial(follow_agent, agents),
+            run_git_job=partial(run_git_job, agents, memory, NodeID(identity.node_id)),
             host=host,
         )
         me = Candidate(identity.node_id, config.manager_address)

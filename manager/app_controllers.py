@@ -8,9 +8,11 @@ from manager.controller_runner import Context, Reconcile
 from manager.replicas import may_sleep
 from manager.view import View
 from manager.wiring import ManagerParts
+from shoal.model.access.records import AppUser
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
+from shoal.model.git.sources import TOKEN_PREFIX, GitSource
 from shoal.model.objects import Service
 
 
@@ -58,6 +60,18 @@ def canaries(m: ManagerParts, c: Context) -> Reconcile:
         ask_agent=partial(agent_http.get, m.env.agents),
     )
     return Canaries(tools, c.jobs).reconcile
+
+
+def has_git_work(view: View) -> bool:
+    has_token = any(user.name.startswith(TOKEN_PREFIX) for user in view.all_keyed(AppUser))
+    return has_token or bool(view.all_keyed(GitSource))
+
+
+def git_sources(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.git.controller import Sources
+
+    m.git_sources = Sources(m.operations, m.clock, c, m.env.run_git_job)
+    return m.git_sources.reconcile
 
 
 def rollouts(m: ManagerParts, c: Context) -> Reconcile:

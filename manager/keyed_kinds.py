@@ -44,6 +44,7 @@ from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
+from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
@@ -154,6 +155,9 @@ KINDS = (
     Kind(ExternalVolumes, Owner.APP, Lifetime.CUSTOM),
     Kind(AppImages, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(AppRestore, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(GitSource, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(GitBranch, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(GitLog, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewApp, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(UnfinishedRestore, Owner.APP, Lifetime.OWNER, affects_plans=False),

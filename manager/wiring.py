@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.agents.connector import AgentConnector
+from manager.agents.git_jobs import RunGitJob
 from manager.backup.scheduled_backups import Save
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
@@ -69,6 +70,7 @@ from shoal.model.ids import NodeID
 
 if TYPE_CHECKING:
     from manager.backup.volumes.storages import OpenVolumes
+    from manager.git.controller import Sources
 
 CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
 """A leader whose control loop keeps failing resigns: another manager may do better."""
@@ -101,6 +103,7 @@ class Environment(Struct, frozen=True, kw_only=True):
         dns: calls the providers of DNS zones.
         probe_service: requests a service's URLs and published ports on the nodes.
         free_disk: returns the free bytes on etcd's disk.
+        run_git_job: polls or deploys from a repository, on this host.
         host: None in the simulation.
     """
 
@@ -122,6 +125,7 @@ class Environment(Struct, frozen=True, kw_only=True):
     probe_service: ProbeService
     free_disk: Callable[[], int]
     follow_traffic: FollowTraffic
+    run_git_job: RunGitJob
     host: Host | None = None
 
 
@@ -180,6 +184,8 @@ class ManagerParts:
             memory, self.sessions, self._statuses, sender, self.draining, attachments, waker
         )
         self.loop_statistics = LoopStatistics()
+        self.git_sources: Sources | None = None
+        """The controller of this manager's last term, for the handlers."""
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)
         me = replace(me, runs_rollouts=True, runs_shutdowns=True)
         self._leadership = Leadership(kv, me, self._lead, env.is_listening, rng)

@@ -20,7 +20,7 @@ from manager.view import View
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
-from shoal.model.api.problems import Problem, ProblemKind
+from shoal.model.api.problems import OF_GIT, Problem, ProblemKind
 from shoal.model.api.replicated_volumes import ReplicatedVolumeStatus
 from shoal.model.audit import Entry
 from shoal.model.ingress.api import IngressSpec, IngressStatus
@@ -52,9 +52,19 @@ def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem
                     problem, title=title, reason=reason, services=services, logs=(), actions=()
                 )
             )
-        elif services or problem.id in ids or problem.kind is ProblemKind.QUORUM_LOST:
+        elif (
+            services
+            or _is_of_own_source(problem.id)
+            or problem.id in ids
+            or problem.kind is ProblemKind.QUORUM_LOST
+        ):
             kept.append(problem)
     return tuple(kept)
+
+
+def _is_of_own_source(cause: str) -> bool:
+    """An app whose first deploy from git has failed has no service."""
+    return cause.startswith(OF_GIT) and cause.split("/")[1] in caller_apps()
 
 
 def visible_certificates(
@@ -89,8 +99,11 @@ def visible_alerts(view: View, status: AlertsStatus) -> AlertsStatus:
     alerts = tuple(
         replace(alert, sent_to=())
         for alert in status.alerts
-        if alert.services
-        and all(name in own and own[name] <= alert.since for name in alert.services)
+        if _is_of_own_source(alert.cause)
+        or (
+            alert.services
+            and all(name in own and own[name] <= alert.since for name in alert.services)
+        )
     )
     matches = {*own, *(f"service/{name}" for name in own)}
     silences = tuple(silence for silence in status.silences if silence.match in matches)

@@ -16,6 +16,7 @@ from shoal.model.access.records import SETTINGS_NAME, AccessSettings, AppUser, U
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
+from shoal.model.git.sources import GitSource
 from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.public_addresses import NodeAddresses
 
@@ -50,7 +51,11 @@ class Settings:
         return found or AccessSettings(id=AccessSettings.id_for(SETTINGS_NAME))
 
     def has_client_certificates(self) -> bool:
-        return any(user.fingerprint for user in all_users(self._memory))
+        """The jobs of git sources have one now and then."""
+        users = all_users(self._memory)
+        return any(user.fingerprint for user in users) or bool(
+            self._memory.all_keyed(GitSource)
+        )
 
     def wanted_port(self) -> int | None:
         """Return the port to listen on; None without a dashboard or client certificates."""

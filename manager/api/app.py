@@ -64,6 +64,7 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("backups", partial(load_volume_backups, backend))
     router.bind_lazily("dns", partial(load_dns, backend))
     router.bind_lazily("editor", partial(load_editor, backend))
+    router.bind_lazily("git", partial(load_git, backend))
     router.bind_lazily("hosts", partial(load_hosts, backend))
     router.bind_lazily("lifecycle", partial(load_lifecycle, backend))
     router.bind_lazily("mesh", partial(load_mesh, backend))
@@ -106,6 +107,14 @@ async def load_editor(backend: Backend) -> tuple[object, ...]:
         DomainHandlers(backend),
         NewAppHandlers(backend),
     )
+
+
+async def load_git(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of git sources."""
+    await import_in_thread("manager.api.git_sources")
+    from manager.api.git_sources import GitHandlers
+
+    return (GitHandlers(backend),)
 
 
 async def load_hosts(backend: Backend) -> tuple[object, ...]:

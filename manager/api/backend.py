@@ -5,11 +5,12 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from manager.access.control import AccessControl
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
+from manager.agents.git_jobs import RunGitJob, run_git_job
 from manager.backup.backups import Backups
 from manager.control.operations import Operations
 from manager.images.hosts import ImageHosts
@@ -22,6 +23,9 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
+
+if TYPE_CHECKING:
+    from manager.git.controller import Sources
 
 LOCAL_READ = "X-Shoal-Read"
 """Request header; `local` reads this manager's state without waiting for it to sync."""
@@ -66,6 +70,10 @@ class Backend:
         self.loop_statistics = loop_statistics or LoopStatistics()
         self.resolve: Resolve = resolve_addresses
         self.dns = DnsOutside()
+        self.run_git_job: RunGitJob = partial(
+            run_git_job, agents, operations.memory, operations.me
+        )
+        self.git_sources: Callable[[], Sources | None] = lambda: None
         self.backups: Backups | None = None
         self.image_hosts: ImageHosts | None = None
         self.traffic = TrafficWatch(operations.memory, partial(follow_agent, agents))

@@ -1,4 +1,4 @@
-"""Passes a request on to the leader, whose disk has the backups that go to a directory."""
+"""Passes a request on to the leader, for what only it has: a directory's backups, or polls."""
 
 import msgspec
 from aiohttp import web
@@ -12,8 +12,8 @@ _RELAYED = "X-Shoal-Relayed"
 
 
 async def relay_to_leader(
-    backend: Backend, call: Call, body: msgspec.Struct | None = None
-) -> web.Response | None:
+    backend: Backend, call: Call, body: msgspec.Struct | None = None, *, is_stream: bool = False
+) -> web.StreamResponse | None:
     """Return the leader's response; None if this manager is to answer."""
     leader = backend.leader()
     if leader is None or leader == backend.operations.me or _RELAYED in call.request.headers:
@@ -24,4 +24,9 @@ async def relay_to_leader(
     )
     async with agent_client(backend.agents, leader).send(request) as response:
         await response.raise_for_status()
-        return call.json_bytes(await response.read(), response.status)
+        if not is_stream:
+            return call.json_bytes(await response.read(), response.status)
+        stream = await call.stream("application/json")
+        async for line in response.lines():
+            await stream.write(line)
+        return stream.response

@@ -1,7 +1,8 @@
 """Describes a group of changes for the audit log. Pure.
 
 Changed fields are listed without values, except these, which cannot be secret: images, replica
-counts, roles, domains, a user's apps, availability, a silence's expiry, and the mesh's public
+counts, roles, domains, a user's apps, availability, a silence's expiry, a source's URL
+and branch, and the mesh's public
 keys, addresses and join port.
 """
 
@@ -41,6 +42,7 @@ from shoal.model.backup_passphrases import FormerSchedule
 from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
+from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
@@ -101,6 +103,7 @@ _NOT_LOGGED = (
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
     *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
+    *(GitBranch, GitLog),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 
@@ -186,6 +189,8 @@ def _differences(before: StoredObject, after: StoredObject) -> str:
 
 
 def _public_values(stored: StoredObject) -> dict[str, str]:
+    if isinstance(stored, GitSource):
+        return {"url": stored.url, "branch": stored.branch or "default"}
     if not isinstance(stored, DnsZone):
         return _plain_values(stored)
     names = " ".join(name.name for name in stored.names if not name.is_removed)

@@ -18,6 +18,7 @@ from shoal.model.changes import Change, Update
 from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names, utc_text
+from shoal.model.git.sources import GitSource
 from shoal.model.ingress.dns_records import DnsZone
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import SETTINGS
@@ -73,6 +74,7 @@ def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     if view.all_keyed(RebootSchedule):
         work.append("scheduled reboots")
     work += _named("DNS zone", [zone.name for zone in view.all_keyed(DnsZone)])
+    work += _named("git source", [source.app for source in view.all_keyed(GitSource)])
     if place is not None:
         work.insert(0, f"backups to {place.location}" if names_place else "backups")
     return work or ["cron jobs and heartbeats, of which there are none yet"]

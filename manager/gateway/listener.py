@@ -1,4 +1,4 @@
-"""Keeps the user API port open while the dashboard is on or a user has a certificate.
+"""Keeps the user API port open for the dashboard, users with a certificate, and git sources.
 
 The rest of this package is imported lazily, when the port first opens.
 """
@@ -29,6 +29,7 @@ from shoal.model.access.records import (
 )
 from shoal.model.changes import Change
 from shoal.model.errors import ClusterError
+from shoal.model.git.sources import GitSource
 from shoal.model.objects import KeyedObject, Node
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.spec.service import ServiceSpec
@@ -72,7 +73,7 @@ def _limits(backend: Backend, config: HostConfig) -> StoreLimits:
 async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:
     """Open and close the port as the settings change, until cancelled."""
     access = backend.access
-    with access.operations.memory.woken_by(AccessSettings, User, AppUser) as changed:
+    with access.operations.memory.woken_by(AccessSettings, User, AppUser, GitSource) as changed:
         while True:
             changed.clear()
             if (port := access.settings.wanted_port()) is None:
@@ -108,7 +109,7 @@ async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
 async def _keep_certificate_current(access: AccessControl, port: int) -> None:
     """Renew the certificate as needed; return when the port is no longer wanted."""
     with access.operations.memory.woken_by(
-        AccessSettings, User, AppUser, Node, NodeAddresses
+        AccessSettings, User, AppUser, GitSource, Node, NodeAddresses
     ) as changed:
         while access.settings.wanted_port() == port:
             changed.clear()

@@ -17,6 +17,7 @@ from manager.gateway.host_resources import HostResources
 from manager.gateway.login import LoginHandlers
 from manager.gateway.pages import CONTENT_TYPES, serve_file
 from manager.gateway.proxy import ProxyHandlers
+from manager.gateway.webhooks import Webhooks
 from shoal.common.aio.background import TaskOwner
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Handler, Router
@@ -25,6 +26,7 @@ from shoal.common.engine_http.unix_client import LOCAL_API, UnixClient
 from shoal.common.host.config import HostConfig
 from shoal.model.access.api import OIDC_CALLBACK_PATH
 from shoal.model.errors import NotFound
+from shoal.model.git.sources import WEBHOOK_PATH
 
 
 class DashboardServer(TaskOwner):
@@ -40,6 +42,7 @@ class DashboardServer(TaskOwner):
         # No keep-alive: two users never share a connection to the root socket.
         upstream = UnixClient(LOCAL_API, Path(config.run) / "docker.sock", max_idle=0)
         self._gateway = Gateway(access, upstream, RequestLimits(upstream, hosts, limits))
+        self._webhooks = Webhooks(backend, self._start_task)
         self._http: asyncio.Future[web.Server] = asyncio.get_running_loop().create_future()
 
     @override
@@ -73,6 +76,7 @@ class DashboardServer(TaskOwner):
         router.add("POST", "/auth/logout", self._for_page(login.log_out))
         router.add("POST", "/auth/password", self._for_page(login.change_password))
         router.add("POST", "/auth/oidc", self._for_page(login.start_oidc))
+        router.add("POST", WEBHOOK_PATH, self._webhooks.receive)
         router.add("GET", "/stream", self._for_page(proxy.stream), stream=True)
         for method in ("GET", "HEAD", "POST", "PUT", "DELETE"):
             router.add(method, "/api/{path*}", self._for_page(proxy.with_token), stream=True)

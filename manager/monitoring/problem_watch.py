@@ -26,15 +26,17 @@ from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
-from shoal.common.engine_http.callers import caller_sees
+from shoal.common.engine_http.callers import caller_sees, current_caller
 from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
+from shoal.model.git.sources import GitBranch
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
 from shoal.model.ingress.certificates import CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
 
 _MANY_SUSPECTS = 50
+_GIT_LINES = 20
 _QUORUM_SECONDS = 1.5
 _USAGE_SECONDS, _INGRESS_USAGE_SECONDS = 30.0, 10.0
 """Minimum seconds between node polls; shorter with the ingress on, as routes fail fast."""
@@ -45,7 +47,7 @@ _INGRESS_SECONDS, _QUIET_INGRESS_SECONDS = 3.0, 60.0
 class ProblemWatch:
     """Diagnoses problems, caching unchanged results. For `eager`, see `Facts`.
 
-    It sees only the caller's apps, so callers with different apps cannot share one.
+    It sees only the caller's apps, so callers with different roles cannot share one.
     """
 
     def __init__(
@@ -146,6 +148,7 @@ class ProblemWatch:
                 routes=self._routes,
                 floating_ip=self._floating_ip,
                 partial_apps=self._partial.found,
+                git_logs=self._git_logs(),
             )
             if len(suspects) < _MANY_SUSPECTS:
                 problems = diagnose(self._view, suspects, facts)
@@ -154,6 +157,16 @@ class ProblemWatch:
                     lambda: diagnose(self._view, suspects, facts)
                 )
             return visible_problems(self._view, problems)
+
+    def _git_logs(self) -> dict[str, tuple[str, ...]]:
+        """Return the last lines of failed deploys from git, by app. Viewers may read none."""
+        failed = [branch for branch in self._view.all_keyed(GitBranch) if branch.failures]
+        if not failed or current_caller().is_viewer:
+            return {}
+        from manager.git.logs import stored_lines
+
+        read = partial(stored_lines, self._view, self._operations.sealer)
+        return {branch.app: read(branch.app)[-_GIT_LINES:] for branch in failed}
 
     def _with_ailing(self) -> list[Standing]:
         """Add services with failing health checks to the suspects.

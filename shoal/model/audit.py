@@ -51,6 +51,10 @@ class Caller(SwarmJSON, frozen=True, kw_only=True):
         return self.role not in ("", "admin")
 
     @property
+    def is_viewer(self) -> bool:
+        return self.role.partition(_OF)[0] == "viewer"
+
+    @property
     def apps(self) -> tuple[str, ...]:
         """The apps that the caller is limited to; empty for a caller without that limit."""
         names = self.role.partition(_OF)[2]

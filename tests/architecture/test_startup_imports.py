@@ -24,6 +24,7 @@ _IMPORTED_AT_FIRST_USE = {
         "manager.autoscaling.autoscaler",
         "manager.backup.volumes.controller",
         "manager.gateway.server",
+        "manager.git",
         "manager.ingress.certificates.issuer",
         "shoal.model.mesh_health.report",
     },

@@ -12,7 +12,7 @@ from urllib.parse import quote
 import msgspec
 
 from agent.cluster.join_and_leave import JoinRequest
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api import docker_routes, git_routes, shoal_routes
 from shoal.model.api.route import Route
 from shoal.model.api.route_table import ROUTES
 from shoal.model.spec.cluster import InitRequest
@@ -236,6 +236,9 @@ _OF_MANAGER = _VOLUME_ROUTES | {
         }
     ),
     # These bodies are rejected in the end, so the cluster sends nothing and opens no port.
+    git_routes.SOURCE_SET: Example(
+        body={"URL": "https://git.invalid/a", "Files": ["a"], "Review": ["a"], "CA": "none"}
+    ),
     shoal_routes.CERTIFICATE_ADD: Example(body={"Pem": "none"}),
     shoal_routes.FLOATING_IP_SET: Example(body={"Address": "none"}),
     shoal_routes.CHANNEL_SET: Example(body={"Kind": "mail", "URL": "a"}),

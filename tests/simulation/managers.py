@@ -13,6 +13,7 @@ from ipaddress import IPv4Address
 
 from msgspec.structs import replace
 
+from manager.agents.git_jobs import run_git_job
 from manager.control.operations import RandomSources
 from manager.dispatcher.assignment_sender import Write
 from manager.dispatcher.service import Requests
@@ -69,6 +70,7 @@ class Manager(ManagerParts):
             probe_service=probe_by_image,
             free_disk=lambda: 1 << 40,
             follow_traffic=partial(outside.follow_traffic, node),
+            run_git_job=partial(run_git_job, outside.agents(node), memory, node),
         )
         blueprint = replace(components, deciders=table)
         super().__init__(

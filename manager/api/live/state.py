@@ -24,7 +24,7 @@ from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call, Stream
-from shoal.common.engine_http.callers import caller_apps, caller_sees
+from shoal.common.engine_http.callers import caller_apps, caller_sees, current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.live_state import KEEP_ALIVE_SECONDS, Revisions, StateChange
@@ -44,7 +44,7 @@ class StateHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._feeds: dict[tuple[str, ...], _Feed] = {}
+        self._feeds: dict[tuple[tuple[str, ...], bool], _Feed] = {}
 
     @handles(shoal_routes.PROBLEMS)
     async def problems(self, call: Call) -> web.StreamResponse:
@@ -67,8 +67,8 @@ class StateHandlers:
     @handles(shoal_routes.LIVE_STATE)
     async def state(self, call: Call) -> web.StreamResponse:
         stream = await call.stream("application/json")
-        apps = caller_apps()
-        feed = self._feeds[apps] = self._feeds.get(apps) or _Feed(self._backend)
+        sight = caller_apps(), current_caller().is_viewer
+        feed = self._feeds[sight] = self._feeds.get(sight) or _Feed(self._backend)
         feed.pages += 1
         try:
             async with asyncio.TaskGroup() as group:
@@ -79,7 +79,7 @@ class StateHandlers:
         finally:
             feed.pages -= 1
             if not feed.pages:
-                del self._feeds[apps]
+                del self._feeds[sight]
         return stream.response
 
 

@@ -7,6 +7,7 @@ from shlex import quote
 from msgspec.structs import replace
 
 from manager.apps.commands import kept_settings
+from manager.apps.records.git_deploys import removal_note
 from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import read_settings
 from manager.apps.records.versions import stored_versions
@@ -94,6 +95,7 @@ class AppRemover:
             ),
             kept_settings=(*sorted(secrets), *variables) if keeps_settings else (),
             versions=len(versions),
+            source_note=removal_note(view, app),
             kept_objects=tuple(
                 sorted(_description(item) for item in objects if item not in unused)
             ),

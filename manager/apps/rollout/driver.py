@@ -8,6 +8,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.records.git_deploys import is_from_git
 from manager.apps.rollout.caller_rights import ACCOUNT_KINDS
 from manager.apps.rollout.canary.gate import StoredCanaryGate
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
@@ -24,6 +25,7 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.apps.versions import VersionState
+from shoal.model.audit import SHOAL
 from shoal.model.canary.records import Canary
 from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.ingress.api import IngressSpec
@@ -142,7 +144,9 @@ class Driver:
         if deployed := {n for n, s in steps if s.resets_edits and phases[n] is Phase.SUCCEEDED}:
             records = AppRecords(self._operations, self._clock, self._rollout.app)
             await records.forget_edits(deployed, {name for name, s in steps if s.keeps_scale})
-        check = None if has_failed else await self._checked(group)
+        # The admin who added a git source has agreed that its deploys turn the ingress on.
+        with acting_as(SHOAL if is_from_git(caller := self._rollout.caller) else caller):
+            check = None if has_failed else await self._checked(group)
 
         def ended(view: View, stored: AppRollout) -> AppRollout:
             stored = self._with_progress(stored)

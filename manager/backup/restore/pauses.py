@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from manager.ingress.dns.zones import RESUME_COMMAND
 from manager.view import View
 from shoal.model.changes import Change, Delete, Update
+from shoal.model.git.sources import GitSource
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.reboots import RebootSchedule
@@ -23,6 +24,8 @@ def pause(view: View, now: datetime) -> Iterator[Change]:
         yield Update(replace(address, is_restored=True, updated_at=now))
     for schedule in view.all_keyed(RebootSchedule):
         yield Update(replace(schedule, is_restored=True, updated_at=now))
+    for source in view.all_keyed(GitSource):
+        yield Update(replace(source, is_restored=True))
     yield from map(Delete, view.all_keyed(DnsAddresses))
     for zone in view.all_keyed(DnsZone):
         if not zone.is_paused:
@@ -37,6 +40,9 @@ def notes(view: View) -> dict[str, Iterable[str]]:
         ),
         "scheduled reboots are paused in case the old cluster runs; to resume them, run": (
             schedule.command for schedule in view.all_keyed(RebootSchedule)
+        ),
+        "git sources, paused until `shoal git sync APP` in case the old cluster still runs": (
+            source.app for source in view.all_keyed(GitSource)
         ),
         f"DNS zones, paused until `{RESUME_COMMAND}` in case the old cluster still runs": (
             zone.name for zone in view.all_keyed(DnsZone) if zone.is_restored

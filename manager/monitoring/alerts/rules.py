@@ -16,6 +16,7 @@ from shoal.model.alerts import (
 )
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
+    OF_GIT,
     ON_ONE_NODE,
     PARTLY_UPDATED,
     Problem,
@@ -38,7 +39,7 @@ _RISKS = (
     ProblemKind.AT_MAX_REPLICAS,
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
-_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE)
+_RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT)
 _MAX_TEXT = 1000
 
 

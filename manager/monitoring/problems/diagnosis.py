@@ -23,6 +23,7 @@ from manager.monitoring.problems.domains import unserved_domains
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
+from manager.monitoring.problems.git_sources import with_git_problems
 from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
@@ -100,6 +101,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *definition_backups.definition_backup_problems(view),
         *_of_ingress(view, facts, broken),
     ]
+    problems = with_git_problems(view, facts, problems)
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
 
 

@@ -59,3 +59,4 @@ class Facts(Struct, frozen=True, kw_only=True):
     certificates: Sequence[CertificateStatus] = ()
     partial_apps: Mapping[str, PartialApp] = field(default_factory=dict)
     routes: Sequence[RouteProblem] = ()
+    git_logs: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

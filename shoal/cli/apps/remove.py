@@ -94,6 +94,8 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
         yield f"- {remove} its history of {counted(removal.versions, 'version')}"
     for volume in removal.volumes:
         yield f"- {remove} volume {volume} with its data"
+    if removal.source_note:
+        yield f"- {keep} {removal.source_note}"
     for item in removal.kept_objects:
         yield f"- {keep} {item}, which is in use outside the app"
     for volume in removal.kept_volumes:

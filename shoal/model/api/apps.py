@@ -223,6 +223,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
         kept_volumes: the names of the volumes that stay.
         volume_notes: by kept volume, why it stays although its deletion was requested, or
             whose anonymous volume it is.
+        source_note: what becomes of the git source that deploys the app, if it has one.
         is_incomplete: a volume that should be deleted is left; a repeated request deletes it.
         is_stopping: some tasks were still stopping when the response was sent.
     """
@@ -235,6 +236,7 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     kept_volumes: tuple[str, ...] = ()
     is_stopping: bool = False
     volumes: tuple[str, ...] = ()
+    source_note: str = ""
     volume_notes: Mapping[str, str] = field(default_factory=dict)
     is_incomplete: bool = False
 

@@ -7,6 +7,7 @@ SOURCE_STATUS = Route("GET", "/shoal/v1/apps/{app}/git", VIEWER, feature="git")
 SOURCE_SET = Route("PUT", "/shoal/v1/apps/{app}/git", ADMIN, feature="git")
 SOURCE_REMOVE = Route("DELETE", "/shoal/v1/apps/{app}/git", ADMIN, feature="git")
 SOURCE_SYNC = Route("POST", "/shoal/v1/apps/{app}/git/sync", ADMIN, feature="git")
+SOURCE_WAKE = Route("POST", "/shoal/v1/apps/{app}/git/wake", ADMIN, audit=None, feature="git")
 SOURCE_LOG = Route("GET", "/shoal/v1/apps/{app}/git/log", DEPLOYER, stream=True, feature="git")
 
 REVIEW_LIST = Route("GET", "/shoal/v1/apps/{app}/reviews", VIEWER, feature="reviews")

@@ -5,6 +5,7 @@ GET    /shoal/v1/apps/APP/git            SourceStatus
 PUT    /shoal/v1/apps/APP/git            SourceRequest -> SourceStatus; adds or changes it
 DELETE /shoal/v1/apps/APP/git            SourceStatus; the app keeps running
 POST   /shoal/v1/apps/APP/git/sync       SyncRequest -> SourceStatus, after a new poll
+POST   /shoal/v1/apps/APP/git/wake       asks for a poll, as the webhook does
 GET    /shoal/v1/apps/APP/git/log        lines of LogEvent; `?branch=B`, `?follow=1`
 """
 
@@ -28,6 +29,7 @@ class SourceRequest(FullJSON, frozen=True, kw_only=True):
         token: for HTTPS, with `username`.
         host_key: a fingerprint or a public key that the SSH server must have.
         ca: PEM certificates to trust for HTTPS.
+        only_new: refuse if the app has a source.
     """
 
     url: str
@@ -45,6 +47,7 @@ class SourceRequest(FullJSON, frozen=True, kw_only=True):
     token: str | None = None
     host_key: str = ""
     ca: str | None = None
+    only_new: bool = False
 
 
 class SyncRequest(FullJSON, frozen=True, kw_only=True):
@@ -73,6 +76,8 @@ class BranchState(StrEnum):
     UNCONFIRMED = "unconfirmed"
     ROLLED_BACK = "rolled back"
     SKIPPED = "skipped"
+    WAITING = "waiting"
+    """It has no review app yet, as when the app has as many as it may."""
 
 
 class BranchStatus(FullJSON, frozen=True, kw_only=True):
@@ -117,8 +122,11 @@ class SourceStatus(FullJSON, frozen=True, kw_only=True):
     branch: str = ""
     path: str = ""
     files: tuple[str, ...] = ()
+    profiles: tuple[str, ...] = ()
+    domains: tuple[str, ...] = ()
     review: tuple[str, ...] = ()
     review_domain: str = ""
+    review_limit: int = 0
     refresh: str = ""
     deploy_key: str = ""
     host_keys: tuple[str, ...] = ()

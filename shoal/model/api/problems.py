@@ -61,6 +61,8 @@ SHUTDOWN = "shutdown/"
 """With a node's ID, the ID of the notice that it is shutting down or rebooting."""
 ON_ONE_NODE = "one-node/"
 """With a service's name, the ID of the problem that all its replicas share a node."""
+OF_GIT = "git/"
+"""With `APP/` and a commit or `source`, the ID of a problem of a deploy from git."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
 """Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 

@@ -10,19 +10,18 @@ from msgspec.structs import replace
 from manager.control.secrets_and_configs import secret_bytes
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
-from shoal.common.engine_http.client import Client, Streams
+from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.random_values import SeededIds
 from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
-from shoal.model.ids import NodeID
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 from tests.doubles.probes import probe_by_image
-from tests.simulation.app_model.connections import connect
+from tests.simulation.app_model.connections import connect, serving_agent
 from tests.simulation.app_model.specs import CRASH, ERRORS, SILENT, Spec
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.control_loop import ROWS
@@ -44,7 +43,7 @@ class Cluster(AppCluster):
         self._control_loop: asyncio.Task[None] | None = None
         manager.operations.certificates.statuses = list  # no issuer runs, so await none
         manager.operations.probe_service = _probe
-        manager.agents.connect = self._connect_to_agent
+        manager.agents.connect = serving_agent(self.answer)
 
     async def change_leader(self, gap: float = 0) -> None:
         """Replace all that a leader runs, after `gap` seconds without one."""
@@ -90,13 +89,6 @@ class Cluster(AppCluster):
     def _candidate_has_errors(self, _image: str) -> bool:
         (canary,) = self.memory.all_keyed(Canary)
         return self.described(self.memory.service(canary.candidate).spec).has(ERRORS, "web")
-
-    async def _connect_to_agent(self, node: NodeID) -> Streams:
-        async def serve(request: web.BaseRequest) -> web.Response:
-            status, body = await self.answer(node, request.raw_path, request.headers)
-            return web.Response(status=status, body=body)
-
-        return connect(web.Server(serve, access_log=None))
 
 
 async def _probe(service: Service) -> list[Probe]:

@@ -1,9 +1,13 @@
 """HTTP connections in memory, for an event loop that has no sockets."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
+from aiohttp import web
+
+from manager.agents.node_queries import AskAgent
 from shoal.common.engine_http.client import Streams
+from shoal.model.ids import NodeID
 
 
 class _End(asyncio.Transport):
@@ -46,3 +50,16 @@ def connect(accept: Callable[[], asyncio.Protocol]) -> Streams:
         end.protocol.connection_made(end)
     loop = asyncio.get_running_loop()
     return reader, asyncio.StreamWriter(client, client.protocol, reader, loop)
+
+
+def serving_agent(answer: AskAgent) -> Callable[[NodeID], Awaitable[Streams]]:
+    """Return a function that connects to agents whose responses are those of `answer`."""
+
+    async def connect_to(node: NodeID) -> Streams:
+        async def serve(request: web.BaseRequest) -> web.Response:
+            status, body = await answer(node, request.raw_path, request.headers)
+            return web.Response(status=status, body=body)
+
+        return connect(web.Server(serve, access_log=None))
+
+    return connect_to

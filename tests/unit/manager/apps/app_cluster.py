@@ -254,13 +254,13 @@ class AppCluster:
 
 
 def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], None]:
-    """Run a test on a cluster of its own, for at most an hour of virtual time."""
+    """Run a test on a cluster of its own, for at most three hours of virtual time."""
 
     async def run() -> None:
         async with (
             running_manager(clock=VirtualClock()) as manager,
             control_loop(manager),
-            asyncio.timeout(3600),
+            asyncio.timeout(3 * 3600),
             asyncio.TaskGroup() as agents,
         ):
             cluster = AppCluster(manager, agents)

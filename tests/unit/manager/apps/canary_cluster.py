@@ -17,6 +17,7 @@ from manager.store.kv import Put
 from shoal.common.host.config import HostConfig
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
@@ -135,12 +136,17 @@ def _reads(requests: int, failed: int = 0) -> Side:
     return Side(reads=Totals(requests=requests, failed=failed, durations=(requests - failed,)))
 
 
-async def turn_on_ingress(manager: Manager) -> None:
+async def report_abilities(manager: Manager) -> None:
+    """Let all nodes report that they are of this version, and can run the ingress."""
     for node in list(manager.memory.nodes()):
-        engine = EngineDescription(labels={CAPABLE_LABEL: "true"})
+        engine = EngineDescription(labels={CAPABLE_LABEL: "true"}, plugins=(OWN_CAPABILITIES,))
         report = NodeReport(description=replace(node.description, engine=engine), addr="")
         await manager.kv.txn((), (Put(keys.describe_key(node.id).encode(), encode(report)),))
     await asyncio.sleep(1)
+
+
+async def turn_on_ingress(manager: Manager) -> None:
+    await report_abilities(manager)
     await manager.operations.ingress.turn_on(IngressSpec())
 
 

@@ -1,0 +1,1 @@
+"""Git sources: the leader polls repositories, and deploys their newest commits."""

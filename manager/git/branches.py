@@ -1,0 +1,79 @@
+"""What the decider, the status and the requests all need to know of branches. Pure."""
+
+from datetime import datetime
+from fnmatch import fnmatchcase
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from manager.apps.records.history_store import read_history
+from manager.view import View, awaits_take_over
+from shoal.model.api.git_sources import BranchState
+from shoal.model.apps.versions import AppVersion
+from shoal.model.changes import Change, Delete
+from shoal.model.git.jobs import Branches, Failed
+from shoal.model.git.sources import GitBranch, GitLog, GitSource
+from shoal.model.take_over import UNTIL_TAKE_OVER
+
+UNFINISHED = (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.RETRYING)
+
+
+class Poll(Struct, frozen=True):
+    """The leader's last look at a repository."""
+
+    time: datetime
+    result: Branches | Failed
+
+    @property
+    def heads(self) -> dict[str, str]:
+        return self.result.heads if isinstance(self.result, Branches) else {}
+
+
+def why_paused(view: View, source: GitSource) -> str:
+    if awaits_take_over(view):
+        return UNTIL_TAKE_OVER
+    return f"paused until `shoal git sync {source.app}`" if source.is_restored else ""
+
+
+def branches_of(view: View, app: str) -> list[GitBranch]:
+    return [branch for branch in view.all_keyed(GitBranch) if branch.source == app]
+
+
+def wants_review(source: GitSource, name: str) -> bool:
+    return name != source.branch and any(fnmatchcase(name, one) for one in source.review)
+
+
+def unclaimed(view: View, source: GitSource, poll: Poll) -> list[str]:
+    """Return the branches that should have a review app, and have none."""
+    known = {branch.branch for branch in branches_of(view, source.app) if branch.is_review}
+    return sorted(name for name in poll.heads.keys() - known if wants_review(source, name))
+
+
+def queued(branch: GitBranch, attempt: str) -> GitBranch:
+    """Return the branch with a new attempt, which cancels a running one."""
+    return replace(
+        branch,
+        state=BranchState.QUEUED,
+        attempt=attempt,
+        started=None,
+        ended=None,
+        begun=0,
+        failures=0,
+        message="",
+        risks=(),
+    )
+
+
+def deletion(view: View, branch: GitBranch) -> tuple[Change, ...]:
+    log = view.keyed(GitLog, branch.app)
+    return (Delete(branch), Delete(log)) if log is not None else (Delete(branch),)
+
+
+def successor(view: View, branch: GitBranch) -> AppVersion | None:
+    """Return the rollback or other release that runs in place of the deployed commit."""
+    history = read_history(view, branch.app)
+    if not (branch.deployed and history.versions):
+        return None
+    own = history.numbered(branch.deployed)
+    is_running = own is not None and history.release(own) == history.release_of(history.live)
+    return None if is_running else history.last_release_change()

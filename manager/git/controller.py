@@ -1,0 +1,212 @@
+"""The leader's controller of git sources: runs the polls and the jobs of stored attempts."""
+
+import asyncio
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from manager.access.settings import Settings
+from manager.access.tokens import Tokens
+from manager.access.users import Users
+from manager.agents.git_jobs import RunGitJob
+from manager.control.operations import Operations
+from manager.controller_runner import Context
+from manager.git.attempts import Progress, own_rollout
+from manager.git.branches import Poll, why_paused
+from manager.git.credentials import remote_of
+from manager.git.decider import decide
+from manager.git.jobs import answer_of, result_of
+from manager.git.logs import Log, sealed_log, stored_lines
+from manager.git.polling import Poller
+from manager.store.keyed_changes import put
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.clock import Clock
+from shoal.model.api.git_sources import BranchState
+from shoal.model.changes import Group, Update
+from shoal.model.errors import Unavailable
+from shoal.model.git.jobs import (
+    Branches,
+    DeployCommit,
+    Failed,
+    GitEvent,
+    GitJob,
+    ListBranches,
+    Remote,
+)
+from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
+
+_LOOK_SECONDS = 180.0
+_CHECK_SECONDS = 1.0
+_LAST_LINES = 100
+_INTERRUPTED = Failed(message="the leader has changed", is_temporary=True)
+
+
+class _Run(Progress, kw_only=True):
+    log: Log = field(default_factory=Log)
+
+
+class _Pass(Struct, frozen=True):
+    """A pass that has left nothing to store: the poll that it knew of each repository."""
+
+    polls: dict[Remote, int]
+    followed: asyncio.Event = field(default_factory=asyncio.Event)
+
+
+class Sources:
+    """Lives for one term. The handlers on the leader read the polls and the logs from it."""
+
+    def __init__(
+        self, operations: Operations, clock: Clock, context: Context, run_job: RunGitJob
+    ) -> None:
+        self._operations = operations
+        self._memory, self._sealer = operations.memory, operations.sealer
+        self._clock = clock
+        self._context = context
+        self._run_job = run_job
+        settings = Settings(operations, clock)
+        self._tokens = Tokens(operations, settings, Users(operations, settings, clock), clock)
+        self._pollers: dict[Remote, Poller] = {}
+        self._runs: dict[str, _Run] = {}
+        self._settled = _Pass({})
+        self.is_active = context.is_active
+
+    def last_poll(self, source: GitSource) -> Poll | None:
+        poller = self._pollers.get(remote_of(self._sealer, source))
+        return poller.last if poller and not why_paused(self._memory, source) else None
+
+    def log_of(self, branch: GitBranch) -> Log | None:
+        """Return the log of a running attempt. It is the same object as long as it grows."""
+        run = self._runs.get(branch.attempt)
+        return run.log if run is not None else None
+
+    def ask(self, source: GitSource) -> int:
+        """Have a source polled now; return the number of that poll."""
+        return self._poller(remote_of(self._sealer, source)).ask()
+
+    async def look(self, app: str) -> None:
+        """Poll now, and return once what the poll has shown is stored."""
+        wanted: dict[Remote, int] = {}
+        deadline = asyncio.get_running_loop().time() + _LOOK_SECONDS
+        while (source := self._memory.keyed(GitSource, app)) is not None:
+            if why_paused(self._memory, source):
+                return
+            if (remote := remote_of(self._sealer, source)) not in wanted:
+                wanted[remote] = self.ask(source)
+            if self._settled.polls.get(remote, 0) >= wanted[remote]:
+                return
+            if not self.is_active() or asyncio.get_running_loop().time() > deadline:
+                raise Unavailable(
+                    f"the leader has not finished the poll of {app}: see `shoal git ls {app}`"
+                )
+            await self.settle()
+
+    async def settle(self) -> None:
+        """Give the controller a moment to act on the last write."""
+        await wait_for_event(self._settled.followed, _CHECK_SECONDS)
+
+    async def reconcile(self) -> float | None:
+        memory = self._memory
+        while True:
+            sources = (s for s in memory.all_keyed(GitSource) if not why_paused(memory, s))
+            remotes = {source.app: remote_of(self._sealer, source) for source in sources}
+            self._pollers = {remote: self._poller(remote) for remote in remotes.values()}
+            self._align_jobs()
+            polls = {app: p for app, r in remotes.items() if (p := self._pollers[r].last)}
+            now = self._clock.now()
+            decision = decide(memory, polls, self._runs, now, self._operations.ids)
+            if not decision.groups:
+                break
+            outcome = await self._context.commit.commit([*map(self._with_log, decision.groups)])
+            await memory.wait_for(outcome.revision)
+            if outcome.conflicts:
+                return 0.0
+        self._settled.followed.set()
+        self._settled = _Pass(
+            {remote: poller.ended for remote, poller in self._pollers.items()}
+        )
+        return (decision.wake_at - now).total_seconds() if decision.wake_at else None
+
+    def _poller(self, remote: Remote) -> Poller:
+        if remote not in self._pollers:
+            listing = partial(
+                answer_of, self._run_job, GitJob(remote, ListBranches()), Branches
+            )
+            self._pollers[remote] = Poller(listing, self._clock)
+        return self._pollers[remote]
+
+    def _align_jobs(self) -> None:
+        """An attempt whose rollout is stored needs no new job: that has the result."""
+        memory, jobs = self._memory, self._context.jobs
+        deploying = [b for b in memory.all_keyed(GitBranch) if b.state == BranchState.DEPLOYING]
+        self._runs = {b.attempt: run for b in deploying if (run := self._runs.get(b.attempt))}
+        for key in jobs.running:
+            if key not in self._runs and key not in self._pollers.values():
+                jobs.cancel(key)
+        for poller in self._pollers.values():
+            jobs.start(poller, poller.poll_once)
+        for branch in deploying:
+            source, run = memory.keyed(GitSource, branch.source), self._runs.get(branch.attempt)
+            if run is None and branch.begun:
+                log = Log(stored_lines(memory, self._sealer, branch.app, branch.attempt))
+                self._runs[branch.attempt] = _Run(log=log, result=_INTERRUPTED)
+            elif source and not (run and run.result) and not why_paused(memory, source):
+                run = self._runs.setdefault(branch.attempt, _Run())
+                jobs.start(branch.attempt, partial(self._deploy, source, branch, run))
+
+    async def _deploy(self, source: GitSource, branch: GitBranch, run: _Run) -> None:
+        group, issued = self._tokens.for_job(TOKEN_PREFIX + branch.app, branch.app)
+        outcome = await self._context.commit.commit([group])
+        if outcome.conflicts:
+            raise Unavailable(f"the token for {branch.app} was not stored")
+        await self._memory.wait_for(outcome.revision)
+        work = DeployCommit(
+            app=source.app,
+            branch=branch.branch,
+            commit=branch.commit.id,
+            token=issued.token,
+            request_id=branch.attempt,
+            review=branch.branch if branch.is_review else "",
+            path=source.path,
+            files=source.files,
+            profiles=source.profiles,
+            domains=source.domains,
+            pull=branch.is_refresh,
+            confirmed=branch.confirmed,
+        )
+
+        def receive(event: GitEvent) -> None:
+            run.log.add(line.text for line in event.lines)
+            if event.commit is not None:
+                run.commit = event.commit
+                self._wake()
+
+        job = GitJob(remote_of(self._sealer, source), work)
+        run.result = await result_of(self._run_job, job, receive)
+
+    def _wake(self) -> None:
+        self._context.jobs.start("wake", partial(asyncio.sleep, 0))
+
+    def _with_log(self, group: Group) -> Group:
+        """Store the log when an attempt's rollout begins, and with its result."""
+        change = group.changes[0]
+        if not (isinstance(change, Update) and isinstance(after := change.object, GitBranch)):
+            return group
+        before, run = self._memory.keyed(GitBranch, after.app), self._runs.get(after.attempt)
+        if not (run and before) or (before.state, before.begun) == (after.state, after.begun):
+            return group
+        if after.state != BranchState.DEPLOYING:
+            last = "\n".join(run.log.since()[-_LAST_LINES:])
+            run.log.add(line for line in self._ending(after, run) if line not in last)
+        stored = put(self._memory, sealed_log(self._sealer, after, run.log))
+        return replace(group, changes=(*group.changes, stored))
+
+    def _ending(self, branch: GitBranch, run: _Run) -> Iterator[str]:
+        """Yield the result, which a job cannot log if it has not seen its rollout end."""
+        is_lost = isinstance(run.result, Failed) and run.result.is_temporary
+        if is_lost and (rollout := own_rollout(self._memory, branch)) is not None:
+            yield "The job was interrupted, and the cluster has finished its rollout."
+            for failure in filter(None, (s.now.failure for s in rollout.services.values())):
+                yield from (f"{failure.service}: {failure.message}", *failure.log_lines)
+        yield from branch.message.splitlines()

@@ -1,0 +1,261 @@
+"""An admin's changes of sources: adding or changing one, `sync`, and removing one."""
+
+from collections.abc import Iterator
+from functools import partial
+
+import msgspec
+from cryptography import x509
+from msgspec.structs import replace
+
+from manager.agents.git_jobs import RunGitJob
+from manager.apps.records.git_deploys import is_removed
+from manager.control.operations import Operations
+from manager.git.branches import branches_of, deletion, queued, successor, wants_review
+from manager.git.credentials import (
+    Credentials,
+    credentials_of,
+    expected_fingerprints,
+    new_deploy_key,
+    pinned_keys,
+)
+from manager.git.jobs import answer_of
+from manager.git.settings import check_app, with_settings
+from manager.git.status import LIVE, existing_source, find_branch
+from manager.git.urls import Location, parse_url, port_hint
+from manager.reviews.claims import configure, settings_of
+from manager.store.keyed_changes import put
+from manager.view import awaits_take_over, reviews_of
+from shoal.common.clock import Clock
+from shoal.common.random_values import random_bytes
+from shoal.model.api.git_sources import BranchState, SourceRequest, SyncRequest
+from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, InvalidArgument
+from shoal.model.formats.wording import counted, utc_text
+from shoal.model.git.jobs import Failed, GitJob, HostKeys, Remote, ScanHostKeys
+from shoal.model.git.reviews import LIFETIME, ReviewApp, parse_review_domain
+from shoal.model.git.sources import GitSource
+from shoal.model.take_over import UNTIL_TAKE_OVER
+
+_MAX_LOGIN = 4 << 10
+_MAX_CA = 64 << 10
+
+Notices = tuple[str, ...]
+
+
+class SourceRequests:
+    """Writes what admins ask for. The leader's controller does the rest."""
+
+    def __init__(self, operations: Operations, clock: Clock, run_job: RunGitJob) -> None:
+        self._operations = operations
+        self._memory, self._sealer = operations.memory, operations.sealer
+        self._clock = clock
+        self._run_job = run_job
+
+    async def put(self, app: str, request: SourceRequest) -> Notices:
+        """Add or change a source."""
+        check_app(app)
+        where = parse_url(request.url)
+        self._setting(app, request, where, ())  # refuses a request before any server is asked
+        host_keys = await self._host_keys(app, where, expected_fingerprints(request.host_key))
+        return await self._operations.writer.write(
+            partial(self._setting, app, request, where, host_keys)
+        )
+
+    async def _host_keys(
+        self, app: str, where: Location, expected: set[str]
+    ) -> tuple[str, ...]:
+        """Only `--host-key` replaces the keys that any source has pinned for a server."""
+        if where.server.scheme != "ssh":
+            if expected:
+                raise InvalidArgument("--host-key is for SSH: for HTTPS, use --ca")
+            return ()
+        known = sorted(self._memory.all_keyed(GitSource), key=lambda other: other.app != app)
+        for other in () if expected else known:
+            if parse_url(other.url).server == where.server:
+                return other.host_keys
+        scan = GitJob(Remote(url=where.url), ScanHostKeys())
+        if isinstance(result := await answer_of(self._run_job, scan, HostKeys), Failed):
+            why = "; ".join(filter(None, (result.message, port_hint(where.url))))
+            raise FailedPrecondition(
+                f"nothing was changed, since {where.server.host} has shown no SSH key: {why}"
+            )
+        return pinned_keys(result.keys, expected)
+
+    def _setting(
+        self, app: str, request: SourceRequest, where: Location, host_keys: tuple[str, ...]
+    ) -> tuple[Group, Notices]:
+        view, now = self._memory, self._clock.now()
+        if (review := view.keyed(ReviewApp, app)) is not None:
+            raise InvalidArgument(f"{app} is a review app: add the source to {review.app}")
+        if (stored := view.keyed(GitSource, app)) is not None and request.only_new:
+            raise AlreadyExists(f"app {app} is already deployed from {stored.url}")
+        before = stored or GitSource(id=GitSource.id_for(app), created_at=now, app=app, url="")
+        source, notices = self._with_access(with_settings(before, request, now), request, where)
+        source = replace(source, host_keys=host_keys)
+        if (source.url, source.branch) != (before.url, before.branch):
+            source = replace(source, failing_since=None, error="", lacks_branch=False)
+        changes = [put(view, replace(source, updated_at=now))] if source != stored else []
+        domain = old_domain = settings_of(view, app).domain
+        if (typed := request.review_domain) is not None:
+            domain = typed and parse_review_domain(typed)
+        if (typed, request.review_limit) != (None, None):
+            changes.append(configure(view, app, now, domain=typed, limit=request.review_limit))
+        if source.review and not domain:
+            raise InvalidArgument(
+                "--review needs a domain below which the review apps are served, such as"
+                " --review-domain review.example.com",
+                field="ReviewDomain",
+            )
+        changes += self._redeploys(before, source, is_moved=domain != old_domain)
+        notices += tuple(
+            f"The review app of {branch.branch} is now removed with its data."
+            for branch in branches_of(view, app)
+            if branch.is_review and not wants_review(source, branch.branch)
+        )
+        return Group(tuple(changes), "git source set"), notices
+
+    def _with_access(
+        self, source: GitSource, request: SourceRequest, where: Location
+    ) -> tuple[GitSource, Notices]:
+        """Return the source with its URL and login. A stored token stays with its server."""
+        stored = credentials_of(self._sealer, source) if source.sealed else None
+        own, notices = stored or Credentials(webhook=random_bytes(24).hex()), Notices()
+        if source.url and parse_url(source.url).server != where.server:
+            if (own.username or own.password) and not (request.token or where.password):
+                notices = ("The stored token was for another server, and is deleted.",)
+            own = replace(own, username="", password="")
+        own = _with_login(own, request, where)
+        if where.server.scheme == "ssh" and not own.private_key:
+            private_key, public_key = self._deploy_key(source.app, where)
+            own, source = (
+                replace(own, private_key=private_key),
+                replace(source, deploy_key=public_key),
+            )
+        if own != stored:
+            source = replace(
+                source, sealed=self._sealer.seal(msgspec.json.encode(own), source.id)
+            )
+        ca = source.ca if request.ca is None else _checked_ca(request.ca, where)
+        return replace(source, url=where.url, ca=ca), notices
+
+    def _deploy_key(self, app: str, where: Location) -> tuple[str, str]:
+        """The apps of one repository share a key, so it is added and polled with only once."""
+        for other in self._memory.all_keyed(GitSource):
+            if other.url == where.url:
+                return credentials_of(self._sealer, other).private_key, other.deploy_key
+        return new_deploy_key(app)
+
+    def _redeploys(self, old: GitSource, new: GitSource, *, is_moved: bool) -> Iterator[Change]:
+        """Other settings make another release of the same commit."""
+        fields = ("path", "files", "profiles", "domains")
+        is_changed = any(getattr(old, name) != getattr(new, name) for name in fields)
+        for branch in branches_of(self._memory, new.app):
+            if is_changed or (is_moved and branch.is_review):
+                again = queued(branch, self._operations.ids.new())
+                yield Update(replace(again, is_refresh=False, confirmed=()))
+
+    async def resume(self, app: str) -> None:
+        """End the pause after a restore."""
+
+        def decide() -> tuple[Group, None]:
+            source = existing_source(self._memory, app)
+            if awaits_take_over(self._memory):
+                raise FailedPrecondition(
+                    f"the old cluster may still run, so this source is {UNTIL_TAKE_OVER}"
+                )
+            changes = (
+                (Update(replace(source, is_restored=False)),) if source.is_restored else ()
+            )
+            return Group(changes, "git source resumed"), None
+
+        await self._operations.writer.write(decide)
+
+    async def retry(self, app: str, request: SyncRequest) -> bool:
+        """Try a branch's newest commit again, unless it runs. Return whether it is tried."""
+        was_written = await self._operations.writer.write(partial(self._retrying, app, request))
+        if was_written:
+            accepted = "; ".join(f"accepted: {risk}" for risk in request.confirmed[:3])
+            detail = "; ".join(filter(None, (request.branch, accepted)))
+            await self._operations.writer.record(GitSource.table, "sync", app, detail)
+        return was_written
+
+    def _retrying(self, app: str, request: SyncRequest) -> tuple[Group, bool]:
+        view = self._memory
+        if (branch := find_branch(view, existing_source(view, app), request.branch)) is None:
+            return Group(()), False
+        if not branch.commit.id.startswith(request.commit):
+            raise Conflict(
+                f"the newest commit of {branch.branch} is now {branch.commit.id[:7]}: see"
+                f" `shoal git ls {app}`"
+            )
+        review = view.keyed(ReviewApp, branch.app)
+        if branch.is_review and (review is None or review.is_ending):
+            return Group(deletion(view, branch), "git sync"), True  # it is then found anew
+        is_replaced = is_removed(view, branch) or successor(view, branch) is not None
+        is_due = branch.state == BranchState.QUEUED and not is_removed(view, branch)
+        is_live = branch.state in LIVE and not is_replaced
+        if is_due or is_live or branch.state == BranchState.DEPLOYING:
+            return Group(()), False
+        accepted = (risk.message for risk in branch.risks if risk.message in request.confirmed)
+        is_retrying = branch.state == BranchState.RETRYING
+        again = replace(
+            queued(branch, branch.attempt if is_retrying else self._operations.ids.new()),
+            is_refresh=branch.is_refresh and not is_replaced,
+            confirmed=tuple(accepted) if branch.risks else branch.confirmed,
+            had_services=False,
+        )
+        return Group((Update(again),), "git sync"), True
+
+    async def remove(self, app: str) -> Notices:
+        """Remove a source. Its app stays, and so do its review apps until they expire."""
+
+        def decide() -> tuple[Group, Notices]:
+            view, expires = self._memory, self._clock.now() + LIFETIME
+            changes: list[Change] = [Delete(existing_source(view, app))]
+            changes += (one for b in branches_of(view, app) for one in deletion(view, b))
+            kept = [r for r in reviews_of(view, app) if r.expires is None and not r.is_ending]
+            changes += (Update(replace(review, expires=expires)) for review in kept)
+            notice = (
+                f"{counted(len(kept), 'review app')} will be removed with all data at"
+                f" {utc_text(expires)}, or earlier by `shoal app rm NAME`."
+            )
+            return Group(tuple(changes), "git source removed"), (notice,) if kept else ()
+
+        return await self._operations.writer.write(decide)
+
+
+def _with_login(own: Credentials, request: SourceRequest, where: Location) -> Credentials:
+    username = where.username or own.username if request.username is None else request.username
+    password = where.password or own.password if request.token is None else request.token
+    if request.token == "" and not request.username:
+        username = ""  # it may be the token
+    username, password = username.strip(), password.strip()
+    if len(username + password) > _MAX_LOGIN or not (username + password).isprintable():
+        raise InvalidArgument(
+            f"the user name and the token must be one line, of at most {_MAX_LOGIN} characters"
+        )
+    if ":" in username:
+        raise InvalidArgument("--username cannot have a colon: give the token separately")
+    if (username or password) and where.server.scheme != "https":
+        raise InvalidArgument(
+            "SSH logs in with a deploy key: a token needs the repository's https:// URL"
+            if where.server.scheme == "ssh"
+            else f"{where.server.scheme}:// would expose the login: use https:// or SSH"
+        )
+    return replace(own, username=username, password=password)
+
+
+def _checked_ca(pem: str, where: Location) -> str:
+    if not pem.strip():
+        return ""
+    if where.server.scheme != "https":
+        raise InvalidArgument("--ca is for https:// URLs")
+    try:
+        if len(pem) > _MAX_CA or "PRIVATE KEY" in pem:
+            raise ValueError("not only certificates")  # noqa: TRY301
+        x509.load_pem_x509_certificates(pem.encode())
+    except ValueError as error:
+        raise InvalidArgument(
+            f"--ca: give only PEM certificates, of at most {_MAX_CA >> 10} KiB"
+        ) from error
+    return pem

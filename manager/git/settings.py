@@ -1,0 +1,139 @@
+"""Checks a source's settings, and merges them with the stored ones. Pure."""
+
+import posixpath
+import re
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from shoal.model.api.git_sources import SourceRequest
+from shoal.model.errors import InvalidArgument
+from shoal.model.git.sources import GitSource
+from shoal.model.ingress.api import IngressSpec
+from shoal.model.ingress.domain_label import parse_routes
+from shoal.model.validate.ingress import check_ingress
+
+MAX_LENGTH = 255
+MAX_ITEMS = 20
+_APP = re.compile(r"[a-z0-9][a-z0-9_-]{0,49}")
+_PROFILE = re.compile(r"\*|[a-zA-Z0-9][a-zA-Z0-9_.-]*")
+_NO_BRANCH = re.compile(r"[ ~^:?*\[\\]|\.\.|@\{|//|^[-/.]|/\.|[/.]$|\.lock(/|$)|^(@|HEAD)$")
+NO_DOMAIN = "none"
+_CHECKED_RUNS = 50
+
+
+def check_app(app: str) -> None:
+    if not _APP.fullmatch(app):
+        raise InvalidArgument(
+            f"{app[:80]!r} cannot be deployed from git: give up to 50 of a-z, 0-9, - and _, and"
+            " begin with a letter or digit"
+        )
+
+
+def check_branch(name: str) -> None:
+    """Apply the rules of `git check-ref-format --branch`."""
+    if _NO_BRANCH.search(_text(name, "a branch")):
+        raise InvalidArgument(f"{name!r} is not a valid name of a branch", field="Branch")
+
+
+def with_settings(source: GitSource, request: SourceRequest, now: datetime) -> GitSource:
+    """Return the source with the settings that a request gives, apart from its access."""
+    branch = _one(request.branch, source.branch, "--branch").removeprefix("refs/heads/")
+    check_branch(branch)
+    refresh = _one(request.refresh, source.refresh, "--refresh")
+    if request.refresh and refresh:
+        _check_refresh(refresh, now)
+    email = _one(request.email or None, source.email, "--email")
+    check_ingress(IngressSpec(email=email))
+    path = _inside(_one(request.path, source.path, "--path"), "--path")
+    files = _many(request.files, source.files, "--file")
+    for file in files:
+        _inside(posixpath.join(path, file), "--file")
+    domains = _many(request.domains, source.domains, "--domain", _check_domain)
+    return replace(
+        source,
+        branch=branch,
+        path=path,
+        files=files,
+        profiles=_many(request.profiles, source.profiles, "--profile", _check_profile),
+        # A deploy without the flag would keep the domains of the last one.
+        domains=domains or ((NO_DOMAIN,) if source.domains else ()),
+        email=email,
+        review=_many(request.review, source.review, "--review", _check_pattern),
+        refresh=refresh,
+    )
+
+
+def _text(text: str, what: str) -> str:
+    if len(text) > MAX_LENGTH or not text.isprintable():
+        raise InvalidArgument(f"{what} may have up to {MAX_LENGTH} printable characters")
+    return text
+
+
+def _one(given: str | None, stored: str, flag: str) -> str:
+    return stored if given is None else _text(given.strip(), flag)
+
+
+def _many(
+    given: Iterable[str] | None,
+    stored: tuple[str, ...],
+    flag: str,
+    check: Callable[[str], None] = lambda _: None,
+) -> tuple[str, ...]:
+    if given is None:
+        return stored
+    items = tuple(dict.fromkeys(filter(None, (_text(item.strip(), flag) for item in given))))
+    if len(items) > MAX_ITEMS:
+        raise InvalidArgument(f"give {flag} at most {MAX_ITEMS} times")
+    for item in items:
+        check(item)
+    return items
+
+
+def _inside(path: str, flag: str) -> str:
+    normal = posixpath.normpath(path)
+    if normal.partition("/")[0] in ("", ".."):
+        raise InvalidArgument(
+            f"{flag}: {path!r} is outside the repository: give a relative path within it"
+        )
+    return "" if normal == "." else normal
+
+
+def _check_profile(name: str) -> None:
+    if not _PROFILE.fullmatch(name):
+        raise InvalidArgument(f"--profile: {name!r} is not a valid name of a profile")
+
+
+def _check_domain(flag: str) -> None:
+    name = flag.partition("=")[2] if "=" in flag.partition("/")[0] else flag
+    try:
+        if name.lower() != NO_DOMAIN:
+            parse_routes(name)
+    except ValueError as error:
+        raise InvalidArgument(f"--domain: {error}") from error
+
+
+def _check_pattern(pattern: str) -> None:
+    if _NO_BRANCH.search(re.sub(r"[*?]|\[.+?\]", "x", pattern)):
+        raise InvalidArgument(
+            f"--review: {pattern!r} can match no branch: give a name with * as the wildcard,"
+            " such as 'feature/*'"
+        )
+
+
+def _check_refresh(schedule: str, now: datetime) -> None:
+    if why := why_no_schedule(schedule, now):
+        raise InvalidArgument(f"--refresh: {why}", field="Refresh")
+    last = next_run(schedule, now)
+    for _ in range(_CHECKED_RUNS):
+        if last is None or (due := next_run(schedule, last)) is None:
+            return
+        if due - last < timedelta(hours=1):
+            raise InvalidArgument(
+                f"--refresh: {schedule!r} is due more than once an hour, which would use up the"
+                " limits of registries: use @hourly or less",
+                field="Refresh",
+            )
+        last = due

@@ -1,0 +1,127 @@
+"""Problems of git sources: commits that are not deployed, and polls that fail."""
+
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+from shlex import join
+
+from msgspec.structs import replace
+
+from manager.apps.records.git_deploys import is_removed
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.wording import capitalized, sentences
+from manager.view import View, awaits_take_over
+from shoal.model.api.problems import (
+    OF_GIT,
+    PARTLY_UPDATED,
+    Action,
+    Problem,
+    ProblemKind,
+    Severity,
+)
+from shoal.model.git.sources import GitBranch, GitSource
+from shoal.model.rollouts import AppRollout
+
+FAILED_POLLS = timedelta(minutes=10)
+
+
+def with_git_problems(view: View, facts: Facts, others: Sequence[Problem]) -> list[Problem]:
+    """Add the problems of sources. That of a commit takes in those that its rollout caused."""
+    problems = [*others, *_of_sources(view, facts)]
+    for branch in view.all_keyed(GitBranch):
+        caused = [problem for problem in problems if _is_caused(view, branch, problem)]
+        if branch.failures and not is_removed(view, branch):
+            problems.append(_merged(_of_commit(view, branch, facts), caused))
+        elif branch.ended is None:  # the attempt is about to fail
+            caused = [one for one in caused if one.kind is ProblemKind.ROLLED_BACK]
+        else:
+            continue
+        problems = [problem for problem in problems if problem not in caused]
+    return problems
+
+
+def _of_sources(view: View, facts: Facts) -> Iterator[Problem]:
+    for source in () if awaits_take_over(view) else view.all_keyed(GitSource):
+        app, since = source.app, source.failing_since
+        is_deleted = source.lacks_branch and view.keyed(GitBranch, app) is not None
+        if source.is_restored:
+            title, since = f"Deploys of {app} from git are paused", None
+            reason = "This cluster was restored from a backup, and the old one may still run."
+        elif since is not None and (is_deleted or facts.now - since >= FAILED_POLLS):
+            title = f"{app} gets no commits from {source.url}"
+            reason = sentences(capitalized(source.error), "Nothing was removed")
+        else:
+            continue
+        yield Problem(
+            id=f"{OF_GIT}{app}/source",
+            kind=ProblemKind.ROLLOUT_STUCK,
+            severity=Severity.WARNING,
+            title=title,
+            reason=reason,
+            since=since,
+            actions=(
+                Action(
+                    label="See the source", command=f"shoal git ls {app}", link=f"/stacks/{app}"
+                ),
+                Action(label="Poll now", command=join(("shoal", "git", "sync", app))),
+            ),
+        )
+
+
+def _of_commit(view: View, branch: GitBranch, facts: Facts) -> Problem:
+    what = f"commit {branch.commit.id[:7]} of {branch.branch}"
+    what = f"the refresh of {what}" if branch.is_refresh else what
+    title, kind = (
+        f"{capitalized(what)} has failed to deploy to {branch.app}",
+        ProblemKind.ROLLED_BACK,
+    )
+    reason = sentences(capitalized(branch.message))
+    again = Action(label="Push a correction, or try again", command=branch.command("sync"))
+    if branch.risks:
+        title = f"{capitalized(what)} waits for a confirmation before it changes {branch.app}"
+        reason = sentences(*(capitalized(risk.message) for risk in branch.risks))
+        again = Action(label="Accept that, and deploy", command=branch.command("sync", "--yes"))
+        kind = ProblemKind.ROLLOUT_STUCK
+    page = f"/stacks/{branch.source}"
+    return Problem(
+        id=f"{OF_GIT}{branch.app}/{branch.commit.id[:12]}",
+        kind=kind,
+        severity=Severity.WARNING,
+        title=title,
+        reason=reason,
+        since=branch.ended or branch.started,
+        services=tuple(service.spec.name for service in view.services_of_app(branch.app)),
+        logs=facts.git_logs.get(branch.app, ()),
+        actions=(Action(label="See the log", command=branch.command("logs"), link=page), again),
+    )
+
+
+def _is_caused(view: View, branch: GitBranch, problem: Problem) -> bool:
+    rollout = view.keyed(AppRollout, branch.app)
+    if rollout is None or rollout.app_version != branch.begun:
+        return False
+    if problem.id == f"{PARTLY_UPDATED}{branch.app}":
+        return True
+    steps = rollout.services.items()
+    failed = {name for name, step in steps if rollout.is_running or step.now.failure}
+    is_of_service = problem.id.startswith(("service/", "canary/", "image/"))
+    return is_of_service and bool(problem.services) and failed.issuperset(problem.services)
+
+
+def _merged(problem: Problem, caused: Sequence[Problem]) -> Problem:
+    worst = min((problem, *caused), key=lambda one: list(Severity).index(one.severity))
+    return replace(
+        problem,
+        kind=worst.kind,
+        severity=worst.severity,
+        reason=sentences(problem.reason, *(s for c in caused for s in (c.title, c.reason))),
+        hosts=worst.hosts,
+        actions=(
+            *problem.actions,
+            *(
+                a
+                for one in caused
+                if one.kind is not ProblemKind.ROLLED_BACK
+                for a in one.actions
+            ),
+        ),
+    )

@@ -1,0 +1,151 @@
+"""A git server and the jobs of its agent, in memory, with the leader that runs them."""
+
+import asyncio
+import base64
+import hashlib
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from typing import Any
+
+import msgspec
+
+from manager.git.controller import Sources
+from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.common.engine_http.client import Client
+from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+from shoal.model.access.records import AppUser
+from shoal.model.access.token_format import parse_token
+from shoal.model.api.apps import DeployEvent
+from shoal.model.apps.records import Commit
+from shoal.model.audit import Caller, CallerKind, role_text
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.git.jobs import (
+    Branches,
+    DeployCommit,
+    Deployed,
+    Failed,
+    GitEvent,
+    GitJob,
+    GitResult,
+    HostKeys,
+    LogLine,
+    ScanHostKeys,
+    Unconfirmed,
+)
+from shoal.model.git.reviews import review_app_name
+from tests.controllers import run_controller
+from tests.unit.manager.api.manager_api import Manager
+
+URL = "git@git.test:acme/shop.git"
+
+
+def host_key(word: str) -> str:
+    return f"ssh-ed25519 {base64.b64encode(bytes(3) + word.encode()).decode()}"
+
+
+def person(name: str, role: str, *apps: str) -> Caller:
+    return Caller(kind=CallerKind.PERSON, name=name, via="tcp", role=role_text(role, apps))
+
+
+class GitServer:
+    """Runs git jobs. A commit is a deploy request, which its job sends with its token's rights.
+
+    Attributes:
+        failure: the result of every job, if set.
+        build_failure: the same only for deploys.
+    """
+
+    def __init__(self, manager: Manager, api: Client, group: asyncio.TaskGroup) -> None:
+        self.heads: dict[str, str] = {}
+        self.host_keys = (host_key("first"),)
+        self.failure: Failed | None = None
+        self.build_failure: Failed | None = None
+        self.build_seconds, self.list_seconds = 5.0, 0.2
+        self.jobs: list[GitJob] = []
+        self.building = 0
+        self._commits: dict[str, Mapping[str, Any]] = {}
+        self._manager, self._api, self._group = manager, api, group
+        self._leading: asyncio.Task[None] | None = None
+        manager.backend.run_git_job = self.run
+
+    def push(self, request: Mapping[str, Any], branch: str = "main") -> str:
+        commit = hashlib.sha1(str(len(self._commits)).encode()).hexdigest()
+        self.heads[branch], self._commits[commit] = commit, request
+        return commit
+
+    @property
+    def deploys(self) -> list[DeployCommit]:
+        return [job.work for job in self.jobs if isinstance(job.work, DeployCommit)]
+
+    def resign(self) -> None:
+        self._manager.backend.git_sources = lambda: None
+        if self._leading is not None:
+            self._leading.cancel()
+
+    def elect(self) -> None:
+        """Replace the controller, which ends its jobs."""
+        manager = self._manager
+
+        def build(context) -> Callable[[], Awaitable[float | None]]:
+            sources = Sources(manager.operations, manager.clock, context, self.run)
+            manager.backend.git_sources = lambda: sources
+            return sources.reconcile
+
+        self.resign()
+        running = run_controller("git sources", manager.kv, manager.memory, build)
+        self._leading = self._group.create_task(running)
+
+    async def run(self, job: GitJob) -> AsyncGenerator[GitEvent, None]:
+        self.jobs.append(job)
+        heads, work = dict(self.heads), job.work
+        await asyncio.sleep(self.list_seconds)
+        if isinstance(work, ScanHostKeys):
+            yield GitEvent(result=HostKeys(self.host_keys))
+        elif self.failure is not None:
+            yield GitEvent(result=self.failure)
+        elif not isinstance(work, DeployCommit):
+            yield GitEvent(result=Branches(heads, "main"))
+        else:
+            yield GitEvent(commit=Commit(id=work.commit, message="A change"))
+            yield self._line(f"Building {work.commit[:7]}")
+            self.building += 1
+            try:
+                await asyncio.sleep(self.build_seconds)
+            finally:
+                self.building -= 1
+            result = self.build_failure or await self._deploy(work)
+            yield self._line("Done")
+            yield GitEvent(result=result)
+
+    def _line(self, text: str) -> GitEvent:
+        return GitEvent(lines=(LogLine(self._manager.clock.now(), text),))
+
+    async def _deploy(self, work: DeployCommit) -> GitResult:
+        user = self._manager.memory.keyed(AppUser, parse_token(work.token).name)
+        app = review_app_name(work.app, work.review) if work.review else work.app
+        assert user.apps == (app,)
+        body = {
+            **self._commits[work.commit],
+            "RequestID": work.request_id,
+            "Commit": {"ID": work.commit},
+        }
+        body.setdefault("Confirmed", work.confirmed)
+        headers = [JSON_CONTENT, (CALLER, encode_caller(person(user.name, user.role, app)))]
+        path = f"/shoal/v1/apps/{app}/deploy"
+        request = Request("POST", path, headers, msgspec.json.encode(body))
+        while True:
+            try:
+                async with self._api.send(request) as response:
+                    await response.raise_for_status()
+                    lines = [line async for line in response.lines()]
+            except Unavailable:
+                await asyncio.sleep(1)
+            except ClusterError as error:
+                return Failed(message=str(error))
+            else:
+                break
+        last = msgspec.json.decode(lines[-1], type=DeployEvent)
+        if last.verdict is None:
+            return Unconfirmed(last.unconfirmed)
+        if last.verdict.succeeded:
+            return Deployed(changed=last.verdict.changed, summary=last.verdict.summary)
+        return Failed(message=last.verdict.summary)

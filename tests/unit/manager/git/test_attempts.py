@@ -1,0 +1,381 @@
+"""Pushes become releases, and leave alone what the app's users have done."""
+
+import asyncio
+
+import pytest
+
+from manager.apps.status.history import history
+from manager.backup.restore import pauses
+from manager.backup.take_over import paused_work
+from manager.view import is_stopped
+from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.records import ProjectOrigin
+from shoal.model.changes import Delete
+from shoal.model.errors import ClusterError, NotFound
+from shoal.model.git.jobs import Failed, ListBranches
+from shoal.model.git.sources import GitBranch, GitLog
+from shoal.model.ingress.settings import SETTINGS, IngressSettings
+from shoal.model.rollouts import AppRollout
+from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.volume_backups import AppRestore
+from tests.doubles.git_jobs import person
+from tests.unit.manager.apps.app_cluster import project
+from tests.unit.manager.apps.canary_cluster import turn_on_ingress, web
+from tests.unit.manager.git.git_cluster import GitCluster, with_git
+
+UNREACHED = Failed(message="git.test does not respond", is_temporary=True)
+
+
+async def deployed(cluster: GitCluster, **settings) -> None:
+    await cluster.add(**settings)
+    assert (await cluster.result(30)).state == "deployed"
+
+
+@with_git
+async def test_push_is_deployed_after_the_next_poll(cluster: GitCluster) -> None:
+    assert (await cluster.add()).head.state == "deploying"
+    await asyncio.sleep(30)
+    commit = cluster.push("v2")
+    head = await cluster.result(60)
+    assert (head.state, head.commit.id, head.commit.message) == ("deployed", commit, "A change")
+    assert cluster.shop.images() == {"web": "v2"}
+    assert "git:shop" in str(history(cluster.memory, "shop")[-1])
+    assert not cluster.tokens
+    cluster.push("v2")
+    assert (await cluster.result()).state == "unchanged"
+    assert list(cluster.shop.versions()) == [1, 2]
+
+
+@with_git
+async def test_idle_sources_share_a_poll_and_write_nothing(cluster: GitCluster) -> None:
+    first, second = await cluster.add(), await cluster.add("wiki")
+    assert first.deploy_key == second.deploy_key
+    await asyncio.sleep(100)
+    revision, cluster.git.jobs = cluster.memory.revision, []
+    await asyncio.sleep(600)
+    assert cluster.memory.revision == revision
+    assert [job.work for job in cluster.git.jobs] == [ListBranches()] * 10
+    assert (cluster.manager.clock.now() - (await cluster.status()).polled).seconds <= 60
+
+
+@with_git
+async def test_flood_of_webhooks_is_limited_and_sees_the_last_push(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    cluster.git.jobs.clear()
+    for _ in range(200):
+        await cluster.wake()
+        await asyncio.sleep(0.05)
+    commit = cluster.push("v2")
+    await cluster.wake()
+    assert (await cluster.result(3)).commit.id == commit
+    assert len(cluster.git.jobs) < 20
+
+
+@pytest.mark.parametrize("image", ["v2", "crash"])
+@pytest.mark.parametrize(
+    "seconds", [0, 0.1, 0.21, 0.23, 0.3, 3, 5.43, 5.45, 5.6, 6, 7, 9, 12, 15]
+)
+def test_new_leader_makes_one_release_with_its_result(seconds: float, image: str) -> None:
+    async def test(cluster: GitCluster) -> None:
+        await deployed(cluster)
+        cluster.push(image)
+        await cluster.wake()
+        await asyncio.sleep(seconds)
+        cluster.resign()
+        await asyncio.sleep(2)
+        cluster.elect()
+        head = await cluster.result(100)
+        result = cluster.memory.keyed(AppRollout, "shop").result
+        assert (head.state, head.message) == (
+            "deployed" if image == "v2" else "failed",
+            result.summary,
+        )
+        assert list(cluster.shop.versions()) == [1, 2]
+        lines = (await cluster.log())[-1].lines
+        assert (lines[0], lines[-1]) == (f"Building {head.commit.id[:7]}", result.summary)
+        assert not cluster.tokens
+
+    with_git(test)()
+
+
+@with_git
+async def test_rollout_survives_a_new_leader_every_few_seconds(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    cluster.git.build_seconds = 1
+    cluster.push("slow")
+    for _ in range(20):
+        cluster.elect()
+        await asyncio.sleep(3)
+    assert (await cluster.result(30)).state == "deployed"
+    assert cluster.shop.versions() == {1: "deployed", 2: "deployed"}
+
+
+@with_git
+async def test_newer_commit_cancels_a_build_and_supersedes_a_rollout(
+    cluster: GitCluster,
+) -> None:
+    await deployed(cluster)
+    for image, seconds in (("skipped", 2), ("hung", 10), ("v2", 0)):
+        cluster.push(image)
+        await cluster.wake()
+        await asyncio.sleep(seconds)
+    assert (await cluster.result(60)).state == "deployed"
+    assert cluster.shop.versions() == {1: "deployed", 2: "superseded", 3: "deployed"}
+    assert not cluster.tokens
+
+
+@with_git
+async def test_failed_commit_is_one_problem_and_waits_for_sync(cluster: GitCluster) -> None:
+    await deployed(cluster, Refresh="@hourly")
+    commit = cluster.push("crash")
+    assert (await cluster.result()).state == "failed"
+    (problem,) = await cluster.problems()
+    assert (problem.id, problem.logs[0]) == (
+        f"git/shop/{commit[:12]}",
+        f"Building {commit[:7]}",
+    )
+    assert [a.command for a in problem.actions] == [
+        "shoal git logs shop",
+        "shoal git sync shop",
+    ]
+    assert not (await cluster.problems(person("vera", "viewer")))[0].logs
+    assert not await cluster.problems(person("bob", "deployer", "blog"))
+    await asyncio.sleep(7200)
+    assert len(cluster.git.deploys) == 2
+    assert (await cluster.sync()).head.state == "deploying"
+    assert (await cluster.result()).state == "failed"
+    cluster.push("v2")
+    assert (await cluster.result()).state == "deployed"
+    assert not await cluster.problems()
+
+
+@with_git
+async def test_app_without_services_has_a_problem_for_its_users(cluster: GitCluster) -> None:
+    cluster.git.build_failure = Failed(message="there is no compose.yaml")
+    await cluster.add()
+    await asyncio.sleep(30)
+    (problem,) = await cluster.problems(person("sam", "deployer", "shop"))
+    assert problem.logs[-1] == "there is no compose.yaml"
+
+
+@with_git
+async def test_temporary_failure_is_retried_with_backoff(cluster: GitCluster) -> None:
+    cluster.git.build_failure = UNREACHED
+    await cluster.add()
+    assert (await cluster.result(600)).state == "retrying"
+    assert len(cluster.git.deploys) == 6
+    assert len({work.request_id for work in cluster.git.deploys}) == 1
+    cluster.git.build_failure = None
+    assert (await cluster.result(600)).state == "deployed"
+
+
+@with_git
+async def test_rolled_back_commit_returns_only_by_sync(cluster: GitCluster) -> None:
+    await deployed(cluster, Refresh="@hourly")
+    cluster.push("v2")
+    await cluster.result()
+    await cluster.shop.rollback()
+    assert (await cluster.result(7200)).state == "rolled back"
+    assert cluster.shop.images() == {"web": "v1"}
+    await cluster.sync()
+    assert (await cluster.result()).state == "deployed"
+    assert cluster.shop.images() == {"web": "v2"}
+
+
+@with_git
+async def test_rollback_during_the_rollout_stays(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    cluster.push("slow")
+    await cluster.sync()
+    await asyncio.sleep(10)
+    await cluster.shop.rollback()
+    assert (await cluster.result()).state == "rolled back"
+    assert (cluster.shop.images(), cluster.tokens) == ({"web": "v1"}, [])
+
+
+@with_git
+async def test_refresh_pulls_on_schedule_also_after_a_scale(cluster: GitCluster) -> None:
+    await deployed(cluster, Refresh="@hourly")
+    await cluster.send("POST", "shop/scale", {"Replicas": {"web": 2}})
+    await asyncio.sleep(7200)
+    assert [work.pull for work in cluster.git.deploys] == [False, True, True]
+    assert (await cluster.sync()).head.state == "unchanged"
+
+
+@with_git
+async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> None:
+    await cluster.shop.deploy(project(web="old"), origin=ProjectOrigin(directory="/other"))
+    risky = {"Document": project(web="v2"), "Origin": {"Directory": "/shop"}}
+    first = cluster.git.push(risky)
+    await cluster.add()
+    (risk,) = (await cluster.result()).risks
+    assert (await cluster.problems())[0].actions[1].command == "shoal git sync shop --yes"
+    await cluster.sync(Confirmed=["something else"])
+    assert (await cluster.result()).state == "unconfirmed"
+    cluster.git.push(risky)
+    with pytest.raises(ClusterError, match="newest commit"):
+        await cluster.sync(Confirmed=[risk.message], Commit=first)
+    await asyncio.sleep(30)
+    cluster.git.push(risky)
+    await cluster.sync(Confirmed=[risk.message])
+    assert (await cluster.result()).state == "unconfirmed"
+    await cluster.sync(Confirmed=[risk.message])
+    assert (await cluster.result()).state == "deployed"
+
+
+@pytest.mark.parametrize("seconds", [None, 2, 5.19, 5.2, 5.21, 8])
+def test_stopped_app_gets_the_commit_after_its_start(seconds: float | None) -> None:
+    async def test(cluster: GitCluster) -> None:
+        await deployed(cluster)
+        cluster.push("slow")
+        if seconds is not None:
+            await cluster.sync()
+            await asyncio.sleep(seconds)
+        await cluster.send("POST", "shop/stop")
+        head = await cluster.result()
+        assert (head.state, "shoal app start shop" in head.message) == ("skipped", True)
+        assert is_stopped(cluster.memory, cluster.shop.service("web"))
+        assert not cluster.tokens
+        assert not await cluster.problems()
+        await cluster.send("POST", "shop/start")
+        assert (await cluster.result()).state in ("deployed", "unchanged")
+        assert cluster.shop.images() == {"web": "slow"}
+
+    with_git(test)()
+
+
+@pytest.mark.parametrize("seconds", [None, 2, 8])
+def test_removed_app_returns_only_by_sync(seconds: float | None) -> None:
+    async def test(cluster: GitCluster) -> None:
+        await deployed(cluster)
+        if seconds is not None:
+            cluster.push("slow")
+            await cluster.sync()
+            await asyncio.sleep(seconds)
+        assert "shoal git sync shop" in (await cluster.shop.remover.remove()).source_note
+        cluster.push("v2")
+        assert "was removed" in (await cluster.result()).message
+        assert not cluster.shop.images()
+        assert not cluster.tokens
+        assert not await cluster.problems()
+        await cluster.sync()
+        assert (await cluster.result()).state == "deployed"
+
+    with_git(test)()
+
+
+@with_git
+async def test_push_waits_for_a_held_canary_and_a_restore(cluster: GitCluster) -> None:
+    await turn_on_ingress(cluster.manager)
+    cluster.push(web("v1"))
+    await deployed(cluster)
+    await cluster.shop.deploy(project(web=web("held")), canary=CanaryOptions(share=10))
+    cluster.push(web("v2"))
+    assert "shoal promote shop" in (await cluster.result()).message
+    identity = AppRestore.id_for("shop")
+    await cluster.manager.create(
+        AppRestore(
+            id=identity, app="shop", from_app="shop", run="", state="running", volumes=()
+        )
+    )
+    await cluster.canaries.decide("abort")
+    assert "being restored" in (await cluster.result()).message
+    await cluster.manager.write(Delete(cluster.memory.find(identity)))
+    assert (await cluster.result(600)).state == "deployed"
+
+
+@with_git
+async def test_first_domain_turns_the_ingress_on(cluster: GitCluster) -> None:
+    cluster.push(web("v1"))
+    await deployed(cluster, Email="me@example.com")
+    assert cluster.memory.keyed(IngressSettings, SETTINGS).spec.email == "me@example.com"
+    assert (await cluster.status()).head.urls == ("https://shop.test",)
+
+
+@with_git
+async def test_failed_polls_are_a_problem_after_ten_minutes(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    cluster.git.failure = UNREACHED
+    await asyncio.sleep(500)
+    assert (await cluster.status()).error == UNREACHED.message
+    assert not await cluster.problems()
+    cluster.elect()
+    await asyncio.sleep(200)
+    assert [problem.id for problem in await cluster.problems()] == ["git/shop/source"]
+    cluster.git.failure = None
+    assert not (await cluster.sync()).error
+    assert not await cluster.problems()
+
+
+@with_git
+async def test_deleted_branch_is_a_problem_and_removes_nothing(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    cluster.push("v2", "other")
+    del cluster.git.heads["main"]
+    await asyncio.sleep(70)
+    assert "no branch main, only other" in (await cluster.problems())[0].reason
+    assert cluster.shop.images() == {"web": "v1"}
+
+
+@with_git
+async def test_followed_log_has_each_line_once_and_ends_with_the_result(
+    cluster: GitCluster,
+) -> None:
+    commit = (await cluster.add()).head.commit.id
+    events = await cluster.log("follow=1")
+    lines = [line for event in events for line in event.lines]
+    assert lines == [f"Building {commit[:7]}", "Done", "Deployed shop version 1"]
+    assert (events[0].lines, events[-1].status.state) == (tuple(lines[:1]), "deployed")
+    assert not any(event.restarts for event in events)
+    assert b"Building" not in cluster.memory.keyed(GitLog, "shop").sealed
+
+
+@with_git
+async def test_removed_source_lets_its_rollout_end_and_leaves_nothing(
+    cluster: GitCluster,
+) -> None:
+    cluster.push("slow")
+    await cluster.add()
+    await asyncio.sleep(10)
+    await cluster.send("DELETE", "shop/git")
+    cluster.elect()
+    await asyncio.sleep(100)
+    assert cluster.shop.versions() == {1: "deployed"}
+    assert not cluster.tokens
+    assert not cluster.memory.all_keyed(GitBranch)
+    assert not cluster.memory.all_keyed(GitLog)
+    with pytest.raises(NotFound):
+        await cluster.status()
+
+
+@with_git
+async def test_restored_source_is_paused_until_sync(cluster: GitCluster) -> None:
+    await cluster.add()
+    await asyncio.sleep(2)
+    cluster.resign()
+    await cluster.manager.write(*pauses.pause(cluster.memory, cluster.manager.clock.now()))
+    cluster.git.jobs.clear()
+    cluster.elect()
+    await cluster.wake()
+    await asyncio.sleep(200)
+    assert (await cluster.status()).paused == "paused until `shoal git sync shop`"
+    assert not cluster.git.jobs
+    assert not cluster.tokens
+    await cluster.sync()
+    assert (await cluster.result()).state == "deployed"
+
+
+@with_git
+async def test_source_waits_for_the_take_over(cluster: GitCluster) -> None:
+    await deployed(cluster)
+    identity, now = PendingTakeOver.id_for(PENDING), cluster.manager.clock.now()
+    await cluster.manager.create(PendingTakeOver(id=identity, backup_taken_at=now))
+    cluster.push("v2")
+    with pytest.raises(ClusterError, match="take-over"):
+        await cluster.sync()
+    await asyncio.sleep(200)
+    assert cluster.shop.images() == {"web": "v1"}
+    assert "git source shop" in paused_work(cluster.memory)
+    await cluster.manager.write(Delete(cluster.memory.find(identity)))
+    await asyncio.sleep(30)
+    assert cluster.shop.images() == {"web": "v2"}

@@ -1,0 +1,102 @@
+"""Branches get review apps, and lose them only when a listing shows that they are gone."""
+
+import asyncio
+
+from manager.reviews.claims import ending
+from manager.view import reviews_of
+from shoal.model.changes import Delete
+from shoal.model.git.jobs import Failed
+from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name
+from shoal.model.git.sources import GitBranch, GitLog
+from tests.unit.manager.apps.app_cluster import project
+from tests.unit.manager.git.git_cluster import GitCluster, with_git
+
+REVIEWS = {"Review": ["*"], "ReviewDomain": "review.test"}
+
+
+async def states(cluster: GitCluster, seconds: float = 100) -> dict[str, str]:
+    await asyncio.sleep(seconds)
+    return {review.branch: review.state for review in (await cluster.status()).reviews}
+
+
+def lasting(cluster: GitCluster) -> set[str]:
+    return {r.name for r in reviews_of(cluster.memory, "shop") if not r.is_ending}
+
+
+@with_git
+async def test_two_deploys_run_at_once_and_production_first(cluster: GitCluster) -> None:
+    names = ("a/A_b", "a/a-b", "a/größe", "a" * 200)
+    for name in names:
+        cluster.push("v2", name)
+    await cluster.add(**REVIEWS)
+    for _ in range(40):
+        assert cluster.git.building <= 2
+        await asyncio.sleep(1)
+    assert await states(cluster) == dict.fromkeys(names, "deployed")
+    assert [bool(work.review) for work in cluster.git.deploys] == [False, *[True] * 4]
+    assert lasting(cluster) == set(names)
+    assert not cluster.tokens
+
+
+@with_git
+async def test_review_app_ends_only_with_a_successful_listing(cluster: GitCluster) -> None:
+    cluster.push("v2", "a")
+    await cluster.add(**REVIEWS)
+    await asyncio.sleep(30)
+    del cluster.git.heads["a"]
+    cluster.git.failure = Failed(message="no such repository", is_denied=True)
+    cluster.elect()
+    assert await states(cluster, 1000) == {"a": "deployed"}
+    cluster.git.failure = None
+    assert await states(cluster) == {}
+    assert not lasting(cluster)
+    assert [len(cluster.memory.all_keyed(kind)) for kind in (GitBranch, GitLog)] == [1, 1]
+
+
+@with_git
+async def test_branch_beyond_the_limit_waits_for_a_place(cluster: GitCluster) -> None:
+    for name in ("a", "b", "-x"):
+        cluster.push("v2", name)
+    await cluster.add(**REVIEWS, ReviewLimit=1)
+    assert await states(cluster) == {"a": "deployed", "b": "waiting", "-x": "waiting"}
+    assert "limit" in (await cluster.status()).reviews[-1].message
+    changed = await cluster.add(Review=["b"])
+    assert "review app of a is now removed with its data" in changed.notices[0]
+    assert await states(cluster) == {"b": "deployed"}
+    assert lasting(cluster) == {"b"}
+
+
+@with_git
+async def test_existing_app_is_not_adopted(cluster: GitCluster) -> None:
+    await cluster.shop.deploy(project(web="mine"), review_app_name("shop", "a"))
+    cluster.push("v2", "a")
+    await cluster.add(**REVIEWS)
+    assert await states(cluster) == {"a": "waiting"}
+
+
+@with_git
+async def test_removed_review_app_returns_only_by_sync(cluster: GitCluster) -> None:
+    cluster.git.build_seconds = 50
+    cluster.push("v2", "a")
+    await cluster.add(**REVIEWS)
+    (review,) = cluster.memory.all_keyed(ReviewApp)
+    await cluster.manager.write(ending(review, cluster.manager.clock.now()))
+    await cluster.manager.write(Delete(cluster.memory.find(review.id)))
+    cluster.push("v3", "a")
+    assert await states(cluster, 200) == {"a": "skipped"}
+    assert not lasting(cluster)
+    await cluster.sync(Branch="a")
+    assert await states(cluster) == {"a": "deployed"}
+
+
+@with_git
+async def test_review_apps_of_a_removed_source_expire(cluster: GitCluster) -> None:
+    cluster.push("v2", "a")
+    await cluster.add(**REVIEWS)
+    removed = await cluster.source("DELETE", "shop/git")
+    assert "1 review app will be removed with all data" in removed.notices[0]
+    (review,) = cluster.memory.all_keyed(ReviewApp)
+    assert review.expires == cluster.manager.clock.now() + LIFETIME
+    await asyncio.sleep(1)
+    assert not cluster.tokens
+    assert not cluster.git.building
