@@ -17,7 +17,6 @@ from manager.store.kv import Put
 from shoal.common.host.config import HostConfig
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
-from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
@@ -136,10 +135,10 @@ def _reads(requests: int, failed: int = 0) -> Side:
     return Side(reads=Totals(requests=requests, failed=failed, durations=(requests - failed,)))
 
 
-async def report_abilities(manager: Manager) -> None:
-    """Let all nodes report that they are of this version, and can run the ingress."""
+async def report_abilities(manager: Manager, *entries: tuple[str, str]) -> None:
+    """Let all nodes report that they can run the ingress, and these plugin entries."""
     for node in list(manager.memory.nodes()):
-        engine = EngineDescription(labels={CAPABLE_LABEL: "true"}, plugins=(OWN_CAPABILITIES,))
+        engine = EngineDescription(labels={CAPABLE_LABEL: "true"}, plugins=entries)
         report = NodeReport(description=replace(node.description, engine=engine), addr="")
         await manager.kv.txn((), (Put(keys.describe_key(node.id).encode(), encode(report)),))
     await asyncio.sleep(1)

@@ -17,6 +17,7 @@ from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.problems import Problem
 from shoal.model.audit import SHOAL, Caller
+from shoal.model.capabilities import OWN_CAPABILITIES
 from tests.doubles.git_jobs import URL, GitServer
 from tests.simulation.app_model.connections import connect, serving_agent
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
@@ -98,7 +99,7 @@ def with_git(test: Callable[..., Awaitable[None]], *given: Any) -> Callable[[], 
         manager = shop.manager
         manager.agents.connect = serving_agent(shop.answer)
         manager.operations.certificates.statuses = list
-        await report_abilities(manager)
+        await report_abilities(manager, OWN_CAPABILITIES)
         limit_writes(manager.backend, HostConfig())
         async with (
             EngineServer(manager.router(), identify=forwarded_caller) as server,

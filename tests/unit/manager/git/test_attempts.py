@@ -14,13 +14,14 @@ from shoal.model.changes import Delete
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.git.jobs import Failed, ListBranches
 from shoal.model.git.sources import GitBranch, GitLog
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.rollouts import AppRollout
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore
 from tests.doubles.git_jobs import person
 from tests.unit.manager.apps.app_cluster import project
-from tests.unit.manager.apps.canary_cluster import turn_on_ingress, web
+from tests.unit.manager.apps.canary_cluster import web
 from tests.unit.manager.git.git_cluster import GitCluster, with_git
 
 UNREACHED = Failed(message="git.test does not respond", is_temporary=True)
@@ -266,7 +267,7 @@ def test_removed_app_returns_only_by_sync(seconds: float | None) -> None:
 
 @with_git
 async def test_push_waits_for_a_held_canary_and_a_restore(cluster: GitCluster) -> None:
-    await turn_on_ingress(cluster.manager)
+    await cluster.manager.operations.ingress.turn_on(IngressSpec())
     cluster.push(web("v1"))
     await deployed(cluster)
     await cluster.shop.deploy(project(web=web("held")), canary=CanaryOptions(share=10))
