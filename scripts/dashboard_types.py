@@ -23,6 +23,7 @@ ROOTS = {
     "api.checklist": ("ChecklistStep",),
     "api.dns": ("DnsStatus", "PauseRequest"),
     "api.domains": ("DomainChange", "DomainList"),
+    "api.git_sources": ("LogEvent", "SourceRequest", "SourceStatus", "SyncRequest"),
     "api.hosts": ("ContainerList", "HostForecast", "Inventory", "Pruned"),
     "api.new_apps": ("NewApp", "NewAppPreview"),
     "api.reboots": ("RebootPlan", "RebootRequest", "RebootStatus"),
@@ -33,6 +34,7 @@ ROOTS = {
         "ReplicateRequest",
         "VolumeChange",
     ),
+    "api.review_apps": ("ReviewStatus",),
     "api.rollouts": ("RolloutStatus",),
     "api.tokens": ("CreatedToken", "TokenRequest", "TokenStatus"),
     "api.volume_backups": (

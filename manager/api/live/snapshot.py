@@ -12,10 +12,12 @@ from manager.api.live.rows import canary_mode, node_row, service_row, task_row
 from manager.monitoring.problem_watch import ProblemWatch
 from manager.monitoring.problems.service_state import Standing
 from manager.orchestration.orchestrator.slots import OutdatedTasks
-from manager.view import has_mesh
+from manager.view import View, has_mesh
 from shoal import __version__
+from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.live_state import (
     ClusterRow,
+    GitApps,
     NodeRow,
     Revisions,
     ServiceRow,
@@ -23,6 +25,8 @@ from shoal.model.api.live_state import (
     TaskRow,
 )
 from shoal.model.api.problems import Problem, Severity
+from shoal.model.git.reviews import ReviewApp
+from shoal.model.git.sources import GitSource
 from shoal.model.ids import ServiceID
 
 Row = TypeVar("Row")
@@ -42,6 +46,7 @@ class Picture(Struct, frozen=True, kw_only=True):
     cluster: ClusterRow | None = None
     revisions: Revisions | None = None
     problems: tuple[Problem, ...] | None = None
+    git: GitApps | None = None
     nodes: Mapping[str, NodeRow] = field(default_factory=dict)
     services: Mapping[ServiceID, _ServiceRows] = field(default_factory=dict)
 
@@ -79,8 +84,18 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
             has_mesh=has_mesh(view),
         ),
         problems=problems,
+        git=_git_apps(view),
         nodes={n.id: node_row(view, n, watch.hosts.usages.get(n.id)) for n in view.nodes()},
         services=services,
+    )
+
+
+def _git_apps(view: View) -> GitApps:
+    sources = (source.app for source in view.all_keyed(GitSource))
+    reviews = view.all_keyed(ReviewApp)
+    return GitApps(
+        sources=tuple(filter(caller_sees, sources)),
+        reviews={one.own_name: one.app for one in reviews if caller_sees(one.own_name)},
     )
 
 
@@ -105,6 +120,7 @@ def difference(old: Picture, new: Picture) -> StateChange:
         cluster=new.cluster if new.cluster != old.cluster else None,
         revisions=new.revisions if new.revisions != old.revisions else None,
         problems=new.problems if new.problems != old.problems else None,
+        git=new.git if new.git != old.git else None,
         nodes=nodes,
         services=services,
         tasks=tasks,

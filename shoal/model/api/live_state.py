@@ -142,6 +142,13 @@ class Revisions(FullJSON, frozen=True, kw_only=True):
     inventory: int
 
 
+class GitApps(FullJSON, frozen=True, kw_only=True):
+    """The apps that have a git source, and for each review app the app that it copies."""
+
+    sources: tuple[str, ...]
+    reviews: Mapping[str, str]
+
+
 class StateChange(SwarmJSON, frozen=True, kw_only=True):
     """One line of the stream; unchanged parts are omitted.
 
@@ -155,6 +162,7 @@ class StateChange(SwarmJSON, frozen=True, kw_only=True):
     cluster: ClusterRow | None = None
     revisions: Revisions | None = None
     problems: tuple[Problem, ...] | None = None
+    git: GitApps | None = None
     nodes: tuple[NodeRow, ...] = ()
     services: tuple[ServiceRow, ...] = ()
     tasks: tuple[TaskRow, ...] = ()

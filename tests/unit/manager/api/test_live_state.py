@@ -15,6 +15,10 @@ from manager.store import activity_log, keys
 from manager.store.codec import encode
 from manager.store.kv import Put
 from manager.store.tables import Tables
+from shoal.common.engine_http.callers import CALLER, encode_caller
+from shoal.model.audit import Caller, CallerKind
+from shoal.model.git.reviews import ReviewApp
+from shoal.model.git.sources import GitSource
 from shoal.model.objects import ManagerInfo, Node, TaskStatus
 from shoal.model.spec.service import Global, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
@@ -71,6 +75,28 @@ async def test_pages_share_one_computation_that_stops_with_last_page(tmp_path: P
             running = computations()
         await asyncio.wait(running)
         assert not computations()
+
+
+async def test_stream_names_the_sources_and_review_apps_of_the_caller(tmp_path: Path) -> None:
+    limited = Caller(kind=CallerKind.PERSON, name="x", role="viewer of blog")
+    async with (
+        manager_api(tmp_path) as (manager, client),
+        client.session.get(STATE) as response,
+    ):
+        page = Page(response)
+        await page.until(lambda page: page.last.get("Git") == {"Sources": [], "Reviews": {}})
+        await manager.create(
+            *(
+                GitSource(id=GitSource.id_for(app), app=app, url="u")
+                for app in ("blog", "shop")
+            ),
+            ReviewApp(id=ReviewApp.id_for("shop-a"), app="shop", name="a"),
+        )
+        await page.until(lambda page: page.last["Git"]["Sources"])
+        assert page.last["Git"] == {"Sources": ["blog", "shop"], "Reviews": {"shop-a": "shop"}}
+        async with client.session.get(STATE, headers={CALLER: encode_caller(limited)}) as own:
+            first = json.loads(await own.content.readline())
+        assert first["Git"] == {"Sources": ["blog"], "Reviews": {}}
 
 
 async def test_stream_reports_revisions_of_changed_sections(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@ import { sleep } from "@/api/client";
 import { follow } from "@/api/socket";
 import type {
   ClusterRow,
+  GitApps,
   NodeRow,
   Problem,
   Revisions,
@@ -19,6 +20,7 @@ export interface Live {
   cluster?: ClusterRow;
   revisions?: Revisions;
   problems: Problem[];
+  git: GitApps;
   nodes: NodeRow[];
   services: ServiceRow[];
   tasks: TaskRow[];
@@ -27,7 +29,14 @@ export interface Live {
   broken?: { since: number; reason: string };
 }
 
-const EMPTY: Live = { problems: [], nodes: [], services: [], tasks: [], complete: false };
+const EMPTY: Live = {
+  problems: [],
+  git: { Sources: [], Reviews: {} },
+  nodes: [],
+  services: [],
+  tasks: [],
+  complete: false,
+};
 const SILENCE_MS = 12_000; // the manager sends a line every 5 s
 const RETRY_MS = [200, 500, 1000];
 const LONGEST_RETRY_MS = 2000;
@@ -54,6 +63,7 @@ function apply(before: Live, change: StateChange): Live {
     cluster: change.Cluster ?? before.cluster,
     revisions: change.Revisions ?? before.revisions,
     problems: change.Problems ?? before.problems,
+    git: change.Git ?? before.git,
     nodes: merge(before.nodes, change.Nodes, removed, byName),
     services: merge(before.services, change.Services, removed, byName),
     tasks: merge(before.tasks, change.Tasks, removed),

@@ -154,6 +154,7 @@ interface CheckboxProps {
   name?: string;
   value?: string;
   defaultChecked?: boolean;
+  required?: boolean;
   onChange?: (checked: boolean) => void;
 }
 

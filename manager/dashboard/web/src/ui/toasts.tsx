@@ -4,14 +4,14 @@ import { withCode } from "./layout";
 
 interface Toast {
   text: string;
-  tone: "good" | "bad";
+  tone: "good" | "warn" | "bad";
 }
 
 const SHOWN_MS = 5000;
 const toasts = new Store<Toast[]>([]);
 const dismiss = (gone: Toast) => toasts.set(toasts.value.filter((shown) => shown !== gone));
 
-/** Shows the result of an action. An error stays until it is dismissed. */
+/** Shows the result of an action. A warning or an error stays until it is dismissed. */
 export function toast(text: string, tone: Toast["tone"] = "good"): void {
   const added = { text, tone };
   toasts.set([...toasts.value.filter((shown) => shown.text !== text).slice(-2), added]);

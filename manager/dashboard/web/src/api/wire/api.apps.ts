@@ -9,6 +9,7 @@ export interface AppRemoval {
   KeptVolumes?: string[];
   IsStopping?: boolean;
   Volumes?: string[];
+  SourceNote?: string;
   VolumeNotes?: Record<string, string>;
   IsIncomplete?: boolean;
 }

@@ -5,6 +5,7 @@ export interface StateChange {
   Cluster?: ClusterRow | null;
   Revisions?: Revisions | null;
   Problems?: Problem[] | null;
+  Git?: GitApps | null;
   Nodes?: NodeRow[];
   Services?: ServiceRow[];
   Tasks?: TaskRow[];
@@ -65,6 +66,11 @@ export interface Input {
   Label: string;
   Value: string;
   Secret: boolean;
+}
+
+export interface GitApps {
+  Sources: string[];
+  Reviews: Record<string, string>;
 }
 
 export interface NodeRow {

@@ -1,13 +1,15 @@
 // The buttons at the top of an app's page.
 import { path } from "@/api/client";
+import { useLive } from "@/api/live";
 import { Icon } from "@/ui";
 import { ChangeButton } from "@/views/spec/progress";
-import { RemoveApp } from "./RemoveApp";
+import { RemoveApp, RemoveReview } from "./RemoveApp";
 import { RunCommand } from "./RunCommand";
-import type { App } from "./summary";
+import { type App, parentOf } from "./summary";
 
 export function AppActions(app: App) {
   const { name, services } = app;
+  const parent = parentOf(useLive().git, name);
   const url = services.flatMap(({ Urls }) => Urls).find((candidate) => /^https?:\/\/[^*]+$/.test(candidate));
   const stopped = services.filter(({ State }) => ["stopped", "stopping"].includes(State));
   const isUp = services.some((service) => !stopped.includes(service) && service.State !== "completed");
@@ -30,7 +32,7 @@ export function AppActions(app: App) {
           Open <Icon name="outside" />
         </a>
       )}
-      <RunCommand {...app} />
+      {services.length > 0 && <RunCommand {...app} />}
       {change(
         "Start",
         stopped.length > 0,
@@ -43,7 +45,7 @@ export function AppActions(app: App) {
         isUp,
         "The app is offline until you start or deploy it. Its volumes, settings and versions are kept.",
       )}
-      <RemoveApp name={name} />
+      {parent ? <RemoveReview name={name} of={parent} /> : services.length > 0 && <RemoveApp name={name} />}
     </>
   );
 }

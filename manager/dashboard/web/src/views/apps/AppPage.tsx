@@ -19,32 +19,33 @@ import { TaskTable } from "@/views/services/TaskTable";
 import { SpecEditor } from "@/views/spec/SpecEditor";
 import { AppVersions } from "@/views/spec/Versions";
 import { AppActions } from "./AppActions";
-import { RemovedApp } from "./RemovedApps";
-import { type App, AppState } from "./summary";
+import { type App, AppState, hasGit, parentOf } from "./summary";
 
 const Environment = lazy(() => import("@/views/settings/Environment"));
 const Domains = lazy(() => import("@/views/domains/AppDomains"));
+const GitCards = lazy(() => import("@/views/git/GitCards"));
 const Backups = lazy(() => import("@/views/backups/AppBackups"));
 
 export function AppPage({ tab, ...app }: App & { tab: string }) {
   const { name, services } = app;
-  if (!services.length) return <RemovedApp name={name} />;
+  const { git } = useLive();
+  const parent = parentOf(git, name);
   const home = link("stacks", name);
   const own = {
     environment: "Environment",
     domains: "Domains",
     ...(hasRole("deployer") && { backups: "Backups" }),
   };
+  const parents: [string, string][] = [["Apps", link("stacks")]];
+  if (parent) parents.push([parent, link("stacks", parent)]);
+  const tabs = services.length ? tabsAfter("Services", own) : { "": "Source", environment: "Environment" };
   return (
-    <Page
-      title={name}
-      parents={[["Apps", link("stacks")]]}
-      status={<AppState {...app} />}
-      actions={<AppActions {...app} />}
-    >
-      <Tabs base={home} tabs={tabsAfter("Services", own)} current={tab} />
+    <Page title={name} parents={parents} status={<AppState {...app} />} actions={<AppActions {...app} />}>
+      <Tabs base={home} tabs={tabs} current={tab} />
 
-      {tab === "" && <Summary {...app} />}
+      {tab === "" && <Problems {...app} />}
+      {tab === "" && hasGit(git, name) && <GitCards {...app} />}
+      {tab === "" && services.length > 0 && <Summary {...app} />}
       {tab === "logs" && <Logs app={name} />}
       {tab === "charts" && <Charts app={name} />}
       {tab === "environment" && <Environment {...app} />}
@@ -57,8 +58,20 @@ export function AppPage({ tab, ...app }: App & { tab: string }) {
   );
 }
 
+/** Leaves out the warnings of deploys from git, which `GitCards` shows with their buttons. */
+function Problems({ services }: App) {
+  const problems = useLive().problems.filter(
+    ({ ID, Severity }) => !ID.startsWith("git/") || Severity !== "warning",
+  );
+  return (
+    <ProblemList
+      problems={problems.filter(({ Services }) => services.some(({ Name }) => Services.includes(Name)))}
+    />
+  );
+}
+
 function Summary({ name, services }: App) {
-  const { tasks, problems } = useLive();
+  const { tasks } = useLive();
   const rolling = services.filter(isRollingOut);
   const own = useMemo(() => {
     const ids = new Set(services.map(({ ID }) => ID));
@@ -67,9 +80,6 @@ function Summary({ name, services }: App) {
   const scale = (service: ServiceRow) => service.Mode === "replicated" && <Scale service={service} />;
   return (
     <>
-      <ProblemList
-        problems={problems.filter(({ Services }) => services.some(({ Name }) => Services.includes(Name)))}
-      />
       <AppRollout app={name} />
       <Canaries app={name} services={services} />
       {rolling.map((service) => (

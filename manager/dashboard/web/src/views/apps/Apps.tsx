@@ -3,11 +3,30 @@ import { link, type ViewProps } from "@/router";
 import { Ago, type Column, Page, Search, Table, useSearch } from "@/ui";
 import { Endpoints } from "@/views/services/ServiceTable";
 import { AppPage } from "./AppPage";
-import { RemovedApps } from "./RemovedApps";
-import { type App, AppState, changedAt, endpointsOf, NewAppLink, NoApps, tasksOf, useApps } from "./summary";
+import { RemovedApp, RemovedApps } from "./RemovedApps";
+import {
+  type App,
+  AppState,
+  changedAt,
+  endpointsOf,
+  NewAppLink,
+  NoApps,
+  ReviewCount,
+  tasksOf,
+  useApps,
+  useMainApps,
+} from "./summary";
 
 const COLUMNS: Column<App>[] = [
-  { title: "App", sort: ({ name }) => name, cell: ({ name }) => <a href={link("stacks", name)}>{name}</a> },
+  {
+    title: "App",
+    sort: ({ name }) => name,
+    cell: ({ name }) => (
+      <>
+        <a href={link("stacks", name)}>{name}</a> <ReviewCount name={name} />
+      </>
+    ),
+  },
   { title: "State", cell: (app) => <AppState {...app} /> },
   {
     title: "Services",
@@ -33,10 +52,14 @@ const COLUMNS: Column<App>[] = [
 export default function Apps({ parts: [name, tab = ""] }: ViewProps) {
   const apps = useApps();
   if (!name) return <AppList apps={apps} />;
-  return <AppPage name={name} services={apps.find((app) => app.name === name)?.services ?? []} tab={tab} />;
+  const app = apps.find((app) => app.name === name);
+  return app ? <AppPage {...app} tab={tab} /> : <RemovedApp name={name} />;
 }
 
+/** Review apps are listed on their app's page, and here only in the results of a search. */
 function AppList({ apps }: { apps: App[] }) {
+  const main = useMainApps();
+  const found = useSearch(apps, ({ name }) => name);
   const actions = (
     <>
       <Search label="Search apps" />
@@ -47,7 +70,7 @@ function AppList({ apps }: { apps: App[] }) {
     <Page title="Apps" actions={actions}>
       <Table
         label="Apps"
-        rows={useSearch(apps, ({ name }) => name)}
+        rows={found.length < apps.length ? found : main}
         columns={COLUMNS}
         rowKey={({ name }) => name}
         empty={apps.length ? "No matching apps." : <NoApps />}

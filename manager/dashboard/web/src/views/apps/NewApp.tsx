@@ -1,4 +1,4 @@
-// Creates an app from a pasted Compose file or from an image.
+// Creates an app from a pasted Compose file, an image or a git repository.
 import { useRef, useState } from "preact/hooks";
 import { path, post } from "@/api/client";
 import type { NewApp as Request, NewAppPreview } from "@/api/wire/api.new_apps";
@@ -6,13 +6,14 @@ import { messageOf } from "@/format";
 import { link, navigate } from "@/router";
 import { Card, Field, FormDialog, Notice, Page, Switch, textOf } from "@/ui";
 import { DomainField, EmailField } from "@/views/domains/DomainRows";
+import { NewSource } from "@/views/git/NewSource";
 import { FileButton, SecretField, secretOf, textOfFile, VERBATIM } from "@/views/settings/fields";
 import { CodeEditor } from "@/views/spec/CodeEditor";
 import { useChanges } from "@/views/spec/progress";
 import { Review } from "@/views/spec/Review";
 import { useApps } from "./summary";
 
-const SOURCES = ["Compose file", "Image"] as const;
+const SOURCES = ["Compose file", "Image", "Git repository"] as const;
 const EXAMPLE = `# Paste your Compose file here
 services:
   web:
@@ -71,53 +72,58 @@ export default function NewApp() {
   };
   const { draft } = check;
   const close = () => setCheck({});
+  const isGit = source === "Git repository";
   return (
     <Page title="New app" parents={[["Apps", link("stacks")]]}>
-      <form ref={form} class="new-app" onSubmit={submit}>
-        <Card>
-          <Field label="Name" hint="Lower-case letters, digits, - and _. Its services are named after it.">
-            <input
-              value={name}
-              placeholder="shop"
-              required
-              {...VERBATIM}
-              onInput={(event) => setName(event.currentTarget.value.trim())}
-            />
-          </Field>
-          {exists && !draft && (
-            <Notice tone="warn">
-              The app <a href={link("stacks", name)}>{name}</a> exists. Change it on its own page.
-            </Notice>
-          )}
-          <div class="row spread">
-            <Switch label="Source" options={SOURCES} chosen={source} onChoose={setSource} />
-            {source === "Compose file" && (
-              <FileButton onChoose={(file) => file && textOfFile(file).then(setText, fail)} />
+      <Switch label="Source" options={SOURCES} chosen={source} onChoose={setSource} />
+      {isGit ? (
+        <NewSource name={name} onName={setName} />
+      ) : (
+        <form ref={form} class="new-app" onSubmit={submit}>
+          <Card>
+            <Field label="Name" hint="Lower-case letters, digits, - and _. Its services are named after it.">
+              <input
+                value={name}
+                placeholder="shop"
+                required
+                {...VERBATIM}
+                onInput={(event) => setName(event.currentTarget.value.trim())}
+              />
+            </Field>
+            {exists && !draft && (
+              <Notice tone="warn">
+                The app <a href={link("stacks", name)}>{name}</a> exists. Change it on its own page.
+              </Notice>
             )}
-          </div>
-          {source === "Image" ? (
-            <ImageFields />
-          ) : (
-            <CodeEditor
-              label="Compose file"
-              text={text}
-              placeholder={EXAMPLE}
-              onEdit={setText}
-              onSubmit={() => form.current?.requestSubmit()}
-            />
-          )}
-          <Options key="options" isImage={source === "Image"} />
-          {check.error && <Notice tone="bad">{check.error}</Notice>}
-          <div class="row spread">
-            <small class="muted">
-              Every service needs an image. To build one, use <code>shoal deploy</code>.
-            </small>
-            <button type="submit" class="primary" aria-busy={check.busy}>
-              Review
-            </button>
-          </div>
-        </Card>
-      </form>
+            {source === "Compose file" && (
+              <div class="row">
+                <FileButton onChoose={(file) => file && textOfFile(file).then(setText, fail)} />
+              </div>
+            )}
+            {source === "Image" ? (
+              <ImageFields />
+            ) : (
+              <CodeEditor
+                label="Compose file"
+                text={text}
+                placeholder={EXAMPLE}
+                onEdit={setText}
+                onSubmit={() => form.current?.requestSubmit()}
+              />
+            )}
+            <Options key="options" isImage={source === "Image"} />
+            {check.error && <Notice tone="bad">{check.error}</Notice>}
+            <div class="row spread">
+              <small class="muted">
+                Every service needs an image. To build one, use a git repository or <code>shoal deploy</code>.
+              </small>
+              <button type="submit" class="primary" aria-busy={check.busy}>
+                Review
+              </button>
+            </div>
+          </Card>
+        </form>
+      )}
       {draft && !isComplete(draft.preview) && (
         <MissingValues
           {...draft}

@@ -5,7 +5,7 @@ import { useGet } from "@/api/useGet";
 import type { AppRemoval } from "@/api/wire/api.apps";
 import { plural } from "@/format";
 import { link, navigate } from "@/router";
-import { ActionButton, Checkbox, Field, Loaded, Notice, textOf, toast } from "@/ui";
+import { ActionButton, Checkbox, Field, Loaded, Notice, textOf, toast, withCode } from "@/ui";
 
 export function RemoveApp({ name }: { name: string }) {
   const run = async (fields: FormData) => {
@@ -34,6 +34,25 @@ export function RemoveApp({ name }: { name: string }) {
   );
 }
 
+/** A review app is always removed with its data. `of` is the app that it copies. */
+export function RemoveReview({ name, of }: { name: string; of: string }) {
+  const run = async () => {
+    await call("DELETE", path`/shoal/v1/apps/${name}?volumes=1`);
+    navigate(link("stacks", of));
+  };
+  return (
+    <ActionButton
+      label="Remove"
+      title={`Remove ${name}`}
+      needs="deployer"
+      kind="danger"
+      confirm={<p>This deletes the review app with the data in its volumes.</p>}
+      run={run}
+      done={`Removed ${name}`}
+    />
+  );
+}
+
 const keptVolumes = ({ KeptVolumes = [], VolumeNotes = {} }: AppRemoval) =>
   KeptVolumes.map((volume) => (VolumeNotes[volume] ? `${volume} (${VolumeNotes[volume]})` : volume));
 
@@ -51,6 +70,7 @@ function Effects({ name }: { name: string }) {
         KeptSettings = [],
         KeptVolumes = [],
         VolumeNotes = {},
+        SourceNote,
       }) => (
         <>
           <p>This deletes the app with its domains, and cannot be undone:</p>
@@ -64,6 +84,7 @@ function Effects({ name }: { name: string }) {
             {withVolumes && KeptSettings.length > 0 && <li>{KeptSettings.join(", ")}</li>}
             <li>{plural(Versions, "version")}</li>
           </ul>
+          {SourceNote && <p class="muted">Kept: {withCode(SourceNote)}.</p>}
           {KeptObjects.length > 0 && (
             <p class="muted">Kept, because others use them: {KeptObjects.join(", ")}.</p>
           )}

@@ -9,13 +9,17 @@ import { link } from "@/router";
 import { Card, Empty, Loaded, Notice, Page } from "@/ui";
 import { AppVersions } from "@/views/spec/Versions";
 import { RemoveApp } from "./RemoveApp";
+import { useApps } from "./summary";
 
-function useAllApps() {
+export function useAllApps() {
   return useGet<AppStatus[]>("/shoal/v1/apps?all=1", useLive().revisions?.Objects);
 }
 
 export function RemovedApps() {
-  const removed = (useAllApps().data ?? []).filter(({ Services }) => !Services?.length);
+  const listed = new Set(useApps().map(({ name }) => name));
+  const removed = (useAllApps().data ?? []).filter(
+    ({ Name, Services }) => !Services?.length && !listed.has(Name),
+  );
   if (!removed.length) return null;
   return (
     <p class="row muted">

@@ -2,8 +2,8 @@
 import { useMemo } from "preact/hooks";
 import { useLive } from "@/api/live";
 import { hasRole } from "@/api/session";
-import type { ServiceRow } from "@/api/wire/api.live_state";
-import { sum } from "@/format";
+import type { GitApps, ServiceRow } from "@/api/wire/api.live_state";
+import { compareNames, plural, sum } from "@/format";
 import { link } from "@/router";
 import { Badge } from "@/ui";
 import { ServiceState, worstFirst } from "@/views/services/states";
@@ -13,16 +13,44 @@ export interface App {
   services: ServiceRow[];
 }
 
+/** Includes the apps from git and the review apps that have no service yet. */
 export function useApps(): App[] {
-  const { services } = useLive();
+  const { services, git } = useLive();
   return useMemo(() => {
     const groups = Map.groupBy(services, ({ App }) => App);
-    return [...groups].filter(([name]) => name).map(([name, services]) => ({ name, services }));
-  }, [services]);
+    const names = new Set([...groups.keys(), ...git.Sources, ...Object.entries(git.Reviews).flat()]);
+    return [...names]
+      .filter(Boolean)
+      .sort(compareNames)
+      .map((name) => ({ name, services: groups.get(name) ?? [] }));
+  }, [services, git]);
+}
+
+/** The apps without their review apps. */
+export function useMainApps(): App[] {
+  const { git } = useLive();
+  const apps = useApps();
+  return useMemo(() => apps.filter(({ name }) => !parentOf(git, name)), [apps]);
+}
+
+/** The app of which this one is a review app, if any. */
+export const parentOf = ({ Reviews }: GitApps, name: string) =>
+  Object.hasOwn(Reviews, name) ? Reviews[name] : undefined;
+
+export const reviewCount = ({ Reviews }: GitApps, name: string) =>
+  Object.values(Reviews).filter((parent) => parent === name).length;
+
+/** Whether the app has a git source or review apps, or is a review app. */
+export const hasGit = (git: GitApps, name: string) =>
+  git.Sources.includes(name) || Object.entries(git.Reviews).flat().includes(name);
+
+export function ReviewCount({ name }: { name: string }) {
+  const count = reviewCount(useLive().git, name);
+  return count ? <small class="muted">{plural(count, "review app")}</small> : null;
 }
 
 export const changedAt = ({ services }: App) =>
-  Math.max(...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)));
+  Math.max(0, ...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)));
 export const endpointsOf = ({ services }: App) => [
   ...new Set([...services.flatMap(({ Urls }) => Urls), ...services.flatMap(({ Ports }) => Ports)]),
 ];
@@ -41,7 +69,7 @@ export function worstService({ services }: App): ServiceRow | undefined {
 export function AppState(app: App) {
   const worst = worstService(app);
   const isPartial = useLive().problems.some(({ ID }) => ID === `partly-updated/${app.name}`);
-  if (!worst) return null;
+  if (!worst) return <Badge>not deployed</Badge>;
   return (
     <>
       <ServiceState service={worst} />

@@ -9,7 +9,7 @@ import {
   NewAppLink,
   NoApps,
   tasksOf,
-  useApps,
+  useMainApps,
   worstService,
 } from "@/views/apps/summary";
 import { Endpoints } from "@/views/services/ServiceTable";
@@ -24,7 +24,7 @@ function appUrgency(app: App): number {
 
 /** The apps, those in the worst state first. */
 export function AppTiles() {
-  const apps = useApps().toSorted((a, b) => appUrgency(a) - appUrgency(b));
+  const apps = useMainApps().toSorted((a, b) => appUrgency(a) - appUrgency(b));
   return (
     <section class="section" aria-label="Apps">
       <header class="row spread">

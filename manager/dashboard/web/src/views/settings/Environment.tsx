@@ -6,8 +6,21 @@ import { useLive } from "@/api/live";
 import { useGet } from "@/api/useGet";
 import type { SecretsChange, Setting, SettingsList, VariablesChange } from "@/api/wire/api.app_settings";
 import { messageOf } from "@/format";
-import { ActionButton, Ago, Badge, Card, type Column, Field, Loaded, Table, textOf, toast } from "@/ui";
-import { type App, serviceNames } from "@/views/apps/summary";
+import { useQuery } from "@/router";
+import {
+  ActionButton,
+  Ago,
+  Badge,
+  Card,
+  type Column,
+  Field,
+  Loaded,
+  Switch,
+  Table,
+  textOf,
+  toast,
+} from "@/ui";
+import { type App, hasGit, parentOf, serviceNames } from "@/views/apps/summary";
 import {
   FileButton,
   NoDeploy,
@@ -28,7 +41,29 @@ interface Props {
   reload: () => void;
 }
 
+const SCOPES = ["This app", "Review apps"];
+
 export default function Environment(app: App) {
+  const { git } = useLive();
+  const [scope, setScope] = useQuery("for", SCOPES[0]);
+  const parent = parentOf(git, app.name);
+  if (!hasGit(git, app.name)) return <Settings {...app} />;
+  const shown = scope === "Review apps" ? { name: `${parent ?? app.name}:review`, services: [] } : app;
+  return (
+    <>
+      <Switch label="Values for" options={SCOPES} chosen={scope} onChoose={setScope} />
+      {shown !== app && (
+        <p class="muted">
+          Each review app of {parent ?? app.name} gets these at its next deploy, and none of the values of{" "}
+          {parent ?? app.name} itself.
+        </p>
+      )}
+      <Settings key={shown.name} {...shown} />
+    </>
+  );
+}
+
+function Settings(app: App) {
   const route = path`/shoal/v1/apps/${app.name}`;
   const list = useGet<SettingsList>(`${route}/settings`, useLive().revisions?.Objects);
   const shared = { app, route, reload: list.reload };
@@ -156,7 +191,7 @@ function Variables({ app, route, settings, reload }: Props) {
             <textarea name="Value" class="mono" rows={2} required={Boolean(setting)} {...VERBATIM} />
           </Field>
           {choice}
-          <NoDeploy />
+          <NoDeploy services={services} />
         </>
       }
     />
@@ -172,7 +207,7 @@ function Variables({ app, route, settings, reload }: Props) {
           <>
             <DotenvField />
             <ServiceChoice legend="Also put them into the environment of" services={services} />
-            <NoDeploy />
+            <NoDeploy services={services} />
           </>
         }
       />
@@ -282,7 +317,7 @@ function Secrets({ app, route, settings, reload }: Props) {
           )}
           <SecretField name="Content" label="Content" />
           <ServiceChoice legend="Also mount it in" services={services} />
-          <NoDeploy />
+          <NoDeploy services={services} />
         </>
       }
     />

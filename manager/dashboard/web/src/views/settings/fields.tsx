@@ -81,6 +81,7 @@ export async function textOfFile(file: File): Promise<string> {
 
 /** Chooses the services that get a setting although the Compose file does not give it to them. */
 export function ServiceChoice({ legend, services }: { legend: string; services: string[] }) {
+  if (!services.length) return null;
   return (
     <fieldset class="inline">
       <legend>{legend}</legend>
@@ -91,7 +92,8 @@ export function ServiceChoice({ legend, services }: { legend: string; services: 
   );
 }
 
-export function NoDeploy() {
+export function NoDeploy({ services }: { services: string[] }) {
+  if (!services.length) return <input type="hidden" name="NoDeploy" />;
   return <Checkbox name="NoDeploy" label="Only store it; apply it with the next deploy" />;
 }
 

@@ -152,7 +152,7 @@ function Label({ entry: { Version, Current, State, Behind, Release } }: { entry:
   );
 }
 
-function CommitLine({ ID, Message, Author, IsDirty }: Commit) {
+export function CommitLine({ ID, Message, Author, IsDirty }: Commit) {
   return (
     <>
       <div>{Message}</div>
