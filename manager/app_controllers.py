@@ -1,4 +1,4 @@
-"""Builds the controllers of rollouts, canaries and autoscaling for `manager.controllers`."""
+"""Builds the controllers of apps for `manager.controllers`."""
 
 from functools import partial
 
@@ -72,6 +72,14 @@ def git_sources(m: ManagerParts, c: Context) -> Reconcile:
 
     m.git_sources = Sources(m.operations, m.clock, c, m.env.run_git_job)
     return m.git_sources.reconcile
+
+
+def review_removal(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.reviews.removal import ReviewRemoval
+
+    return ReviewRemoval(
+        m.operations, c, m.clock, partial(agent_http.agent_client, m.env.agents)
+    ).reconcile
 
 
 def rollouts(m: ManagerParts, c: Context) -> Reconcile:

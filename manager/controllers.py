@@ -222,6 +222,15 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         imports=("manager.git.controller",),
     ),
     Controller(
+        "review apps",
+        Scope.LEADER,
+        app_controllers.review_removal,
+        woken_by=(ReviewApp, PendingTakeOver),
+        retry=Backoff(first=0.5, cap=10.0),
+        needed_if=lambda view: bool(view.all_keyed(ReviewApp)),
+        imports=("manager.reviews.removal",),
+    ),
+    Controller(
         "rolling reboot",
         Scope.LEADER,
         _rolling_reboots,

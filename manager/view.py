@@ -15,7 +15,7 @@ from msgspec import field
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.git.reviews import ReviewApp
+from shoal.model.git.reviews import ReviewApp, review_scope
 from shoal.model.ids import ConfigID, NetworkID, NodeID, SecretID, ServiceID, TaskID
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.settings import SETTINGS
@@ -267,6 +267,19 @@ def is_stopped(view: View, service: Service) -> bool:
 def reviews_of(view: View, app: str) -> list[ReviewApp]:
     """Return an app's review apps, also those that are being removed."""
     return [review for review in view.all_keyed(ReviewApp) if review.app == app]
+
+
+def is_review_app(view: View, app: str) -> bool:
+    return view.keyed(ReviewApp, app) is not None
+
+
+def with_review_apps(view: View, granted: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the apps that a user is limited to, and the review apps that come with them."""
+    return granted + tuple(
+        review.own_name
+        for review in view.all_keyed(ReviewApp)
+        if review.app in granted or review_scope(review.app) in granted
+    )
 
 
 def awaits_take_over(view: View) -> bool:

@@ -35,6 +35,7 @@ from agent.api.volume_archives import VolumeArchiveHandlers
 from agent.api.volumes import VolumeHandlers
 from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.engine.engine import Engine
+from agent.image_cleanup.removal import ImageRemoval
 from agent.images.new_image import ImageMaker
 from agent.images.read_access import ReadAccess
 from agent.images.store import ImageStore
@@ -91,6 +92,7 @@ def build(
     router.bind_lazily("builder", builds.load)
     router.bind_lazily("volume jobs", partial(_load_jobs, engine, images, gateway, tunnels))
     router.bind_lazily("traffic", partial(_load_traffic, engine, clock))
+    router.bind_lazily("review files", partial(_load_review_files, engine, images, builds))
     router.bind_lazily("self-test", partial(_load_self_test, engine, images, clock))
     VolumeArchiveHandlers(engine, gateway).add_routes(router)
     cluster.add_routes(router, gateway)
@@ -116,6 +118,15 @@ async def _load_traffic(engine: Engine, clock: Clock) -> tuple[object, ...]:
         lambda: engine.registry, engine.runtime.stats, clock, engine.execs.count_running
     )
     return (TrafficHandlers(meter),)
+
+
+async def _load_review_files(
+    engine: Engine, images: ImageStore, builds: Builds
+) -> tuple[object, ...]:
+    await import_in_thread("agent.api.review_files")
+    from agent.api.review_files import ReviewFileHandlers
+
+    return (ReviewFileHandlers(images, ImageRemoval(images, engine.events), builds),)
 
 
 async def _load_self_test(

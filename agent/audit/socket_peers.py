@@ -18,8 +18,10 @@ from weakref import WeakKeyDictionary
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, forwarded_caller
 from shoal.common.linux.process_files import process_file
+from shoal.model.api.git_routes import BUILD_PATHS
 from shoal.model.audit import Caller, CallerKind
-from shoal.model.errors import Unavailable
+from shoal.model.errors import PermissionDenied, Unavailable
+from shoal.model.git.reviews import REVIEW_HEADER, parse_review_header
 
 _CREDENTIALS = struct.Struct("iII")
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
@@ -44,7 +46,16 @@ class SocketPeers:
         self._users = {0: "root"}
 
     async def identify(self, call: Call) -> Caller:
-        """Return the request's caller."""
+        """Return the request's caller. A build for a review app has only that app's rights."""
+        caller, header = await self._caller(call), call.request.headers.get(REVIEW_HEADER)
+        if not header or call.path not in BUILD_PATHS:
+            return caller
+        _, app = parse_review_header(header)
+        if caller.apps and app not in caller.apps:
+            raise PermissionDenied(f"you may not use app {app}, or it was removed")
+        return caller.limited_to(app)
+
+    async def _caller(self, call: Call) -> Caller:
         transport = call.request.transport
         if transport is None:
             raise ConnectionResetError("the client has closed the connection")

@@ -34,6 +34,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         built_at: when a local build step last produced it, RFC 3339.
         is_cache: it is an intermediate build image, not the requested result.
         by_deployer: a deployer supplied it, so admins' builds do not use it as cache.
+        by_app: the apps to which that deployer was limited, separated by commas.
         doomed: it was force-removed while a container used it. It is hidden, and deleted once
             no container uses it.
     """
@@ -52,6 +53,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     built_at: str = ""
     is_cache: bool = False
     by_deployer: bool = False
+    by_app: str = ""
     doomed: bool = False
 
     @property

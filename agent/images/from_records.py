@@ -84,6 +84,7 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         parent=record.parent,
         stages=record.stages,
         by_deployer=record.by_deployer,
+        by_app=record.by_app,
         is_cache=record.is_cache and not record.tagged_at,
     )
 
@@ -133,6 +134,7 @@ def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) 
         parent=incoming.parent or base.parent,
         stages=base.stages,
         by_deployer=base.by_deployer,
+        by_app=base.by_app,
         built_at=now if incoming.is_step else base.built_at,
         is_cache=incoming.is_cache and (former is None or former.is_cache),
         tagged_at=now if set(incoming.tags) - set(base.tags) else base.tagged_at,

@@ -116,6 +116,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         stages: ids of the images of other build stages that it used.
         is_cache: it was created for a build and never had a name.
         by_deployer: a deployer (a non-admin user) added or built it.
+        by_app: as in `ImageRecord`.
         is_plugin: it is the content of a managed plugin.
     """
 
@@ -143,6 +144,7 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     stages: tuple[str, ...] = ()
     is_cache: bool = False
     by_deployer: bool = False
+    by_app: str = ""
     is_plugin: bool = False
 
     @property

@@ -101,7 +101,7 @@ class ImageRights:
 
     def check_names(self, changes: NameChanges) -> None:
         """Raise unless the names to set are those of the caller's builds, and only theirs."""
-        apps, known = caller_apps(), known_apps(self._view)
+        apps, known = caller_apps(), {*known_apps(self._view), *caller_apps()}
         for reference in map(parse_reference, changes.given):
             owners = image_apps(reference.familiar_name, known)
             is_used_by_others = any(

@@ -1,6 +1,7 @@
 """Records the image names that deployers set, to keep them from running privileged. Pure.
 
-Records are never deleted: after a name is removed, other nodes may still have copies under it.
+Records stay after a name is removed, since other nodes may still have copies under it. Only a
+review app's go, once its images are deleted on all nodes.
 """
 
 from collections.abc import Iterable
@@ -22,7 +23,9 @@ def recording(view: View, images: Iterable[Reference], now: datetime) -> tuple[C
     """Return the changes that record any new images."""
     by_repository: dict[str, set[tuple[str, str]]] = {}
     for image in images:
-        by_repository.setdefault(_key(image), set()).add((image.tag or "", image.digest or ""))
+        by_repository.setdefault(record_key(image), set()).add(
+            (image.tag or "", image.digest or "")
+        )
     changes: list[Change] = []
     for key, pairs in by_repository.items():
         stored = view.keyed(DeployerImages, key)
@@ -42,7 +45,7 @@ def is_from_deployer(view: View, image: Reference) -> bool:
     Docker clients send a tag with the digest they resolved, so such a pair is checked too. A
     digest without a tag is the user's own choice, and is trusted.
     """
-    record = view.keyed(DeployerImages, _key(image))
+    record = view.keyed(DeployerImages, record_key(image))
     if record is None or image.tag is None:
         return False
     return record.has_all_tags or any(
@@ -60,5 +63,5 @@ def refusal(image: Reference, use: str) -> PermissionDenied:
     )
 
 
-def _key(image: Reference) -> str:
+def record_key(image: Reference) -> str:
     return quote(image.name, safe="")

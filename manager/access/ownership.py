@@ -10,10 +10,13 @@ from manager.view import View
 from shoal.model.access.records import AppUser
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.names import built_image_name
+from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import AppVersion, app_of
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.routes import certificate_names, routes_of
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.locations import NodeVolumes
 
 Labelled = Service | Network | Secret | Config
 
@@ -64,7 +67,20 @@ def known_apps(view: View) -> set[str]:
     apps = {owner_of(stored) for stored in labelled_objects(view)} | granted_apps(view)
     apps |= {version.app for version in view.all_keyed(AppVersion)}
     apps |= {record.id.partition("/")[2] for record in view.all_keyed(AppBinds)}
+    apps |= {review.own_name for review in view.all_keyed(ReviewApp)}
     return apps - {""}
+
+
+def has_traces(view: View, app: str) -> bool:
+    """Whether an app exists, or has left data or settings."""
+    reports = (record.report for record in view.all_keyed(NodeVolumes))
+    return bool(
+        any(owner_of(stored) == app for stored in labelled_objects(view))
+        or view.all_keyed(AppVersion, app)
+        or view.keyed(AppSettings, app)
+        or view.keyed(AppBinds, app)
+        or any(name.startswith(f"{app}_") for r in reports for name in (*r.local, *r.other))
+    )
 
 
 def is_named_for(name: str, app: str, apps: Iterable[str]) -> bool:

@@ -54,7 +54,7 @@ class Tokens:
         given = tuple(dict.fromkeys(map(valid_address, request.addresses)))
 
         def decide() -> tuple[Group, CreatedToken]:
-            name = new_name(request.name or self._free_name(apps[0]))
+            name = new_name(request.name or self._free_name(apps[0].replace(":", "-")))
             self._users.check_free(name)
             addresses = given or self._settings.addresses(prefer_public=True)
             new = self._new(name, request.role, apps)

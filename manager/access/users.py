@@ -16,6 +16,7 @@ from shoal.model.access.api import AddedUser, Role, UserRequest, UserStatus
 from shoal.model.access.records import AccessSettings, AppUser, User, apps_of, is_token
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
+from shoal.model.git.reviews import SCOPE_SUFFIX
 
 U = TypeVar("U", bound=User)
 
@@ -55,7 +56,7 @@ def valid_apps(typed: Iterable[str], role: Role) -> tuple[str, ...]:
             f"a user can be limited to at most {_MAX_APPS} apps", field="Apps"
         )
     for app in apps:
-        if not _APP.fullmatch(app):
+        if not _APP.fullmatch(app.removesuffix(SCOPE_SUFFIX)):
             raise InvalidArgument(
                 f"{app[:80]!r} is not an app's name: give up to 50 letters, digits and _.-,"
                 " without wildcards, and each app separately",

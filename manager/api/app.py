@@ -70,6 +70,7 @@ def cluster_api(backend: Backend) -> Router:
     router.bind_lazily("mesh", partial(load_mesh, backend))
     router.bind_lazily("observability", partial(load_observability, backend))
     router.bind_lazily("recovery", partial(load_recovery, backend))
+    router.bind_lazily("reviews", partial(load_reviews, backend))
     ContainerHandlers(backend).add_to(router)
     return router
 
@@ -157,6 +158,14 @@ async def load_recovery(backend: Backend) -> tuple[object, ...]:
     from manager.api.app_recovery import RecoveryHandlers
 
     return (RecoveryHandlers(backend),)
+
+
+async def load_reviews(backend: Backend) -> tuple[object, ...]:
+    """Import the handlers of review apps."""
+    await import_in_thread("manager.api.reviews")
+    from manager.api.reviews import ReviewHandlers
+
+    return (ReviewHandlers(backend),)
 
 
 async def load_volume_backups(backend: Backend) -> tuple[object, ...]:

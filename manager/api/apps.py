@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
+from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.api.backend import Backend
@@ -19,6 +20,10 @@ from manager.apps.status.history import history
 from manager.apps.status.rollout import rollout_status
 from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.control.lookup import find_node
+from manager.control.wait_until import wait_until
+from manager.monitoring.problems.quorum import is_lost
+from manager.reviews.claims import ending
+from manager.view import is_review_app
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
@@ -30,6 +35,7 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
     API_VERSION,
     ApiVersions,
+    AppRemoval,
     DeployEvent,
     DeployRequest,
     RollbackRequest,
@@ -38,7 +44,9 @@ from shoal.model.api.apps import (
 from shoal.model.api.hosts import InventoryItem
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
+from shoal.model.changes import Group
+from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.validate.ingress import check_ingress
 
@@ -48,6 +56,8 @@ if TYPE_CHECKING:
     from manager.apps.rollout.progress import Send
 
 _log = structlog.get_logger(__name__)
+
+_REVIEW_REMOVAL_SECONDS = 60.0
 
 
 class AppHandlers:
@@ -77,6 +87,7 @@ class AppHandlers:
         operations = await self._backend.read(call)
         view = operations.memory
         apps = {app_of(service.spec.labels) for service in view.services()} - {""}
+        apps |= {review.own_name for review in view.all_keyed(ReviewApp)}
         if call.flag("all"):
             apps |= {version.app for version in view.all_keyed(AppVersion)}
         return call.json(
@@ -166,11 +177,45 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_PLAN_REMOVAL)
     async def plan_removal(self, call: Call) -> web.StreamResponse:
-        return call.json(await self._remover(call).plan())
+        return call.json(await self._planned_removal(call))
 
     @handles(shoal_routes.APP_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        return call.json(await self._remover(call).remove())
+        operations, app = await self._backend.read(call), call.parts["app"]
+        if not is_review_app(view := operations.memory, app):
+            return call.json(await self._remover(call).remove())
+
+        def decide() -> tuple[Group, None]:
+            review, now = view.keyed(ReviewApp, app), self._backend.clock.now()
+            return Group((ending(review, now),) if review else (), "review app removed"), None
+
+        def has_ended() -> bool:
+            waits = any(map(is_lost, view.nodes())) and not view.services_of_app(app)
+            return waits or not is_review_app(view, app)
+
+        removal = await self._planned_removal(call)
+        await operations.writer.write(decide)
+        await wait_until(view, has_ended, _REVIEW_REMOVAL_SECONDS)
+        return call.json(replace(removal, is_stopping=is_review_app(view, app)))
+
+    async def _planned_removal(self, call: Call) -> AppRemoval:
+        """A review app may have only its record. The leader waits for nodes that are down."""
+        view = (await self._backend.read(call)).memory
+        if not is_review_app(view, call.parts["app"]):
+            return await self._remover(call).plan()
+        try:
+            removal = await self._remover(call).plan()
+        except NotFound:
+            removal = AppRemoval()
+        volumes = (*removal.volumes, *removal.kept_volumes)
+        return replace(
+            removal,
+            volumes=volumes,
+            kept_volumes=(),
+            volume_notes={},
+            is_incomplete=False,
+            is_review=True,
+        )
 
     def _remover(self, call: Call) -> AppRemover:
         operations, agents = self._backend.operations, self._backend.agents
@@ -179,8 +224,9 @@ class AppHandlers:
             partial(read_inventory, view, agents, "volumes", of_silent_nodes=True),
             self._remove_volume,
         )
-        with_volumes = nodes if call.flag("volumes") else None
-        return AppRemover(operations, self._backend.clock, call.parts["app"], with_volumes)
+        app = call.parts["app"]
+        with_volumes = nodes if call.flag("volumes") or is_review_app(view, app) else None
+        return AppRemover(operations, self._backend.clock, app, with_volumes)
 
     async def _remove_volume(self, item: InventoryItem) -> None:
         if item.replication is not None:

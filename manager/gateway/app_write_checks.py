@@ -28,11 +28,13 @@ from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.privileges import refuse_outside
 from shoal.model.apps.project_binds import is_uploaded
+from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete
 from shoal.model.defaults import image_of, image_registry, secret_and_config_ids
 from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.git.reviews import SCOPE_SUFFIX
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.service_images import image_names
 from shoal.model.sidecars import owner_names
@@ -95,6 +97,9 @@ class AppLimits:
     def _is_own_name(self, stored: Labelled) -> bool:
         """Whether the name fits the app, or replaces an object to which an admin gave it."""
         app, name = owner_of(stored), name_of(stored)
+        if app.endswith(SCOPE_SUFFIX):  # only `shoal secret set --review`, which names it
+            written = {change.object.id for change in self._changes}
+            return isinstance(stored, Secret) and AppSettings.id_for(app) in written
         payloads: list[Labelled] = [*self._view.secrets(), *self._view.configs()]
         return is_named_for(name, app, self._known) or any(
             (type(other), name_of(other), owner_of(other)) == (type(stored), name, app)

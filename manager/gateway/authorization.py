@@ -15,6 +15,7 @@ from manager.api.backend import LOCAL_READ
 from manager.gateway.app_request_checks import AppRequests
 from manager.gateway.app_responses import confine
 from manager.gateway.deployer_request_checks import RequestLimits, read_body
+from manager.reviews.rights import apps_for_request
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller
@@ -28,6 +29,7 @@ from shoal.model.access.records import AccessSettings, AppUser, EndedSession, Oi
 from shoal.model.api.route import Route
 from shoal.model.api.route_table import find_route
 from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
+from shoal.model.git.reviews import REVIEW_HEADER
 from shoal.model.ingress.delivery import INGRESS_KEY_HEADER
 
 _EXPIRY_CHECK_SECONDS = 60.0
@@ -39,7 +41,7 @@ _NEVER_PASSED = frozenset(
 )
 _PASSED_FOR_ALL = (
     *("accept", "content-type", "user-agent", "sec-websocket-"),
-    *("x-registry-", "x-docker-", "x-shoal-read"),
+    *("x-registry-", "x-docker-", "x-shoal-read", REVIEW_HEADER.lower()),
 )
 
 
@@ -66,7 +68,7 @@ class Gateway:
 
     @asynccontextmanager
     async def send(self, client: Client, request: Request) -> AsyncIterator[Response]:
-        principal = client.authenticate()
+        principal, view = client.authenticate(), self._operations.memory
         path = versions.split_path(request.target.partition("?")[0])[1]
         route, parts = find_route(request.method, path)
         if request.method not in ("GET", "HEAD") or route.hijacks:
@@ -79,7 +81,9 @@ class Gateway:
             raise PermissionDenied(
                 f"{request.method} {path} needs the role {needed}, not {role}"
             )
-        caller = principal.caller(client.via, client.address)
+        review = next((v for k, v in request.headers if k.lower() == REVIEW_HEADER.lower()), "")
+        apps = apps_for_request(view, principal.apps, route, parts.get("app", ""), review)
+        caller = replace(principal, apps=apps).caller(client.via, client.address)
         name = parts.get("id") or parts.get("name", "")
         with acting_as(caller):
             if principal.apps:
@@ -100,7 +104,7 @@ class Gateway:
         try:
             async with self._upstream.send(replace(request, headers=tuple(headers))) as answer:
                 if principal.apps:
-                    confine(self._operations.memory, principal.apps, route, answer)
+                    confine(view, apps, route, answer)
                 _restrict_to_role(role, route, answer)
                 yield answer
         finally:

@@ -11,14 +11,22 @@ from manager.access.control import AccessControl
 from manager.access.one_off_rights import check_not_disguised, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
 from manager.control.credentials import keeps_login
+from manager.control.plan_context import current_plan
 from manager.gateway.app_write_checks import AppLimits
 from manager.gateway.host_resources import HostResources
 from manager.ingress.route_conflicts import route_conflicts
+from manager.reviews.rights import check_writes, written_review_app
 from manager.sidecars import linked_services, linked_specs, shares_namespaces
 from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.pacing import paced
-from shoal.common.engine_http.callers import caller_apps, caller_is_limited
+from shoal.common.engine_http.callers import (
+    acting_as,
+    caller_apps,
+    caller_is_limited,
+    caller_sees,
+    current_caller,
+)
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
@@ -26,6 +34,7 @@ from shoal.model.access.records import DeployerSidecar
 from shoal.model.apps.project_binds import bind_path, is_uploaded, seed_images
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
+from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.objects import Config, Network, Secret, Service
 from shoal.model.sidecars import is_sidecar
@@ -46,7 +55,25 @@ class StoreLimits:
         self._hosts = hosts
 
     async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
-        """Raise if the changes are forbidden; return the deployer records to add."""
+        """Raise if the changes are forbidden; return the deployer records to add.
+
+        Whoever writes a review app has the rights of a token for that app alone.
+        """
+        review, plan = written_review_app(self._view, changes), current_plan()
+        if not (review and caller_sees(review)):
+            return await self._admit(changes)
+        try:
+            check_writes(self._view, review, changes, is_dry_run=bool(plan and plan.is_dry_run))
+            with acting_as(current_caller().limited_to(review)):
+                return await self._admit(changes)
+        except PermissionDenied as error:
+            reason = str(error).partition(privileges.THAT_NEEDS)[0]
+            raise PermissionDenied(
+                f"{reason}. A review app is kept apart from the hosts and from other apps,"
+                " whoever deploys it"
+            ) from error
+
+    async def _admit(self, changes: Sequence[Change]) -> Sequence[Change]:
         by_deployer = caller_is_limited()
         checked = with_origins(self._view, changes)
         records = await AppLimits(self._access, self._hosts, checked).admit()

@@ -15,6 +15,7 @@ from manager.access.control import AccessControl, describe_taken
 from manager.api.backend import Backend
 from manager.gateway.deployer_write_checks import StoreLimits
 from manager.gateway.host_resources import HostResources
+from manager.reviews.rights import written_review_app
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.callers import caller_is_limited
@@ -57,7 +58,7 @@ async def _admit(
 ) -> Sequence[Change]:
     memory = backend.operations.memory
     has_records = any(map(memory.all_keyed, _LIMITING_KINDS))
-    if caller_is_limited() or has_records:
+    if caller_is_limited() or has_records or written_review_app(memory, changes):
         return await _limits(backend, config).admit(changes)
     return ()
 

@@ -19,7 +19,7 @@ from manager.orchestration.scheduler.volume_groups import move_command
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.replicas import is_asleep
 from manager.sidecars import joined_tasks
-from manager.view import View, is_stopped
+from manager.view import View, is_review_app, is_stopped
 from shoal.model.api.node_dependencies import NodeDependency
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import short_name
@@ -95,7 +95,8 @@ class AppDependencies:
     def of(self, app: str) -> list[NodeDependency]:
         """Return an app's dependencies; services with the same node and reason share one."""
         losses = defaultdict[_Loss, list[Service]](list)
-        for unit in self._units(app) if self._is_cluster else ():
+        matters = self._is_cluster and not is_review_app(self._view, app)
+        for unit in self._units(app) if matters else ():
             for loss in self._losses(unit):
                 losses[loss] += unit
         found = (self._dependency(app, loss, unit) for loss, unit in losses.items())

@@ -5,11 +5,9 @@ from shlex import join
 
 from msgspec.structs import replace
 
-from manager.access.ownership import labelled_objects, owner_of
+from manager.access.ownership import has_traces
 from manager.view import View, reviews_of
-from shoal.model.apps.bind_records import AppBinds
-from shoal.model.apps.settings import AppSettings, check_app_name
-from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.settings import check_app_name
 from shoal.model.changes import Change, Create, Update
 from shoal.model.errors import AlreadyExists, Conflict, InvalidArgument, ResourceExhausted
 from shoal.model.git.reviews import (
@@ -20,7 +18,6 @@ from shoal.model.git.reviews import (
     parse_review_domain,
     review_app_name,
 )
-from shoal.model.volumes.locations import NodeVolumes
 
 MAX_LIMIT = 100
 
@@ -86,7 +83,7 @@ def ending(review: ReviewApp, now: datetime) -> Change:
 
 
 def _check_free(view: View, app: str, own_name: str) -> None:
-    if _has_traces(view, own_name):
+    if has_traces(view, own_name):
         raise AlreadyExists(
             f"an app that is no review app, or its data, has the name {own_name}: choose"
             " another name"
@@ -100,14 +97,3 @@ def _check_free(view: View, app: str, own_name: str) -> None:
             f"{app} has reached its limit of review apps, which is {limit}: remove one with its"
             f" data, such as the least recently deployed with `{removal}`"
         )
-
-
-def _has_traces(view: View, app: str) -> bool:
-    reports = (record.report for record in view.all_keyed(NodeVolumes))
-    return bool(
-        any(owner_of(stored) == app for stored in labelled_objects(view))
-        or view.all_keyed(AppVersion, app)
-        or view.keyed(AppSettings, app)
-        or view.keyed(AppBinds, app)
-        or any(name.startswith(f"{app}_") for r in reports for name in (*r.local, *r.other))
-    )

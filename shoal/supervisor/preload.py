@@ -70,6 +70,7 @@ SHARED_MODULES = (
     "shoal.model.access.privileges",
     "shoal.model.built_steps",
     "shoal.model.defaults",
+    "shoal.model.git.reviews",
     "shoal.model.ingress.certificates",
     "shoal.model.ingress.delivery",
     "shoal.model.ingress.probes",

@@ -211,6 +211,7 @@ _OF_MANAGER = _VOLUME_ROUTES | {
     shoal_routes.APP_NEW_PREVIEW: Example(body={"Text": "services: {a: {build: .}}"}),
     shoal_routes.DOMAIN_CHANGE: Example(body={"Remove": ["b.test"]}),
     shoal_routes.APP_EDIT: _SOURCE,
+    git_routes.REVIEW_CLAIM: Example(body={"Name": "a", "Domain": "a.test", "DryRun": True}),
     shoal_routes.SERVICE_PREVIEW: _SOURCE,
     shoal_routes.SERVICE_SAVE_SOURCE: _SOURCE,
     shoal_routes.SERVICE_CHANGE: Example(body={"Replicas": 1}),
@@ -259,6 +260,7 @@ _NO_REMOTE = Example(skip=("remote",))
 _JOB = {"Volume": "nosuch", "Access": {"Tunnel": "a", "Token": "a", "Key": "a"}}
 _OF_AGENT = _VOLUME_ROUTES | {
     shoal_routes.MACHINE_REBOOT: Example(body={"BootID": "another"}),
+    git_routes.REVIEW_FILES_REMOVE: Example(body={"Digests": ["sha256:0"]}),
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
     shoal_routes.JOB_TEST: Example(body={"Restore": {**_JOB, "Snapshot": "none"}}),

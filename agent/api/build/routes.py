@@ -1,6 +1,7 @@
 """Starts the builder lazily: its code takes megabytes, so the first build imports it."""
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
 from typing import Self
 
@@ -26,6 +27,7 @@ class Builds:
         self._stack = AsyncExitStack()
         self._loading = asyncio.Lock()  # a second builder would remove the first one's files
         self._handlers: tuple[object, ...] = ()
+        self._stop_server: Callable[[str], Awaitable[None]] | None = None
 
     async def __aenter__(self) -> Self:
         await self.cache_mounts.open()
@@ -35,6 +37,12 @@ class Builds:
 
     async def __aexit__(self, *_: object) -> None:
         await self._stack.aclose()
+
+    async def forget(self, app: str) -> None:
+        """End the builds of a removed review app, and delete its cached files."""
+        if self._stop_server is not None:
+            await self._stop_server(app)
+        await self.cache_mounts.remove_of(app)
 
     async def load(self) -> tuple[object, ...]:
         """Start the builder on first use, and return its route handlers."""
@@ -52,5 +60,6 @@ class Builds:
                     await builder.open(), images, config.run / "buildkit", clock
                 )
                 self._stack.push_async_callback(server.aclose)
+                self._stop_server = server.stop_of
                 self._handlers = BuildHandlers(server), BuildKitHandlers(server)
         return self._handlers

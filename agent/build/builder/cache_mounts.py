@@ -132,7 +132,7 @@ class CacheMounts:
         caches, so they cannot write into admins' builds; so have those of each set of apps.
         """
         key = f"deployer:{key}" if caller_is_limited() else key
-        key = f"deployer of {','.join(caller_apps())}:{key}" if caller_apps() else key
+        key = _prefix_of(",".join(caller_apps())) + key if caller_apps() else key
         now = self._clock.now()
         new = _Record(
             key=key, description=description, created_at=now, last_used_at=now, kind=kind
@@ -235,6 +235,12 @@ class CacheMounts:
             if number >= count or cache.record.last_used_at < self._clock.now() - age:
                 await self.remove(cache.directory.name)
 
+    async def remove_of(self, app: str) -> None:
+        """Remove the unused caches of users who are limited to this one app."""
+        for name, cache in list(self._caches.items()):
+            if cache.record.key.startswith(_prefix_of(app)):
+                await self.remove(name)
+
     async def remove(self, cache_id: str) -> bool:
         """Remove a cache unless it is missing or in use; return whether it was removed."""
         cache = self._caches.get(cache_id)
@@ -245,6 +251,10 @@ class CacheMounts:
         hidden = cache.directory.with_suffix(_UNFINISHED)
         cache.directory.rename(hidden)
         return await uninterrupted(_remove(hidden))
+
+
+def _prefix_of(apps: str) -> str:
+    return f"deployer of {apps}:"
 
 
 def _choose(caches: Sequence[_Cache], sharing: Sharing) -> _Cache | None:

@@ -49,9 +49,7 @@ class BuildKitServer:
         # do those of each set of apps. Its handlers inherit the caller that starts it.
         confined, apps = caller_is_limited(), ",".join(caller_apps())
         name = "confined" if confined else "grpc"
-        socket = self._directory / (
-            hashlib.sha256(apps.encode()).hexdigest()[:16] if apps else name
-        )
+        socket = self._socket_of(apps) if apps else self._directory / name
         async with self._starting:
             if socket not in self._servers:
                 self._servers[socket] = await self._start(socket, confined=confined)
@@ -89,6 +87,15 @@ class BuildKitServer:
         if isinstance(outcome := running.result(), ClusterError):
             raise outcome
         return outcome
+
+    async def stop_of(self, app: str) -> None:
+        """Stop the server of users who are limited to this one app, and its builds."""
+        async with self._starting:
+            if server := self._servers.pop(self._socket_of(app), None):
+                await server.stop(None)
+
+    def _socket_of(self, apps: str) -> Path:
+        return self._directory / hashlib.sha256(apps.encode()).hexdigest()[:16]
 
     async def aclose(self) -> None:
         """Stop the server and all its builds."""

@@ -23,7 +23,7 @@ from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
-from manager.view import View
+from manager.view import View, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps import AppRemoval
@@ -101,6 +101,7 @@ class AppRemover:
             ),
             kept_volumes=(*volumes.names, *sorted(volumes.anonymous)),
             volume_notes=volumes.anonymous,
+            kept_reviews=tuple(review.own_name for review in reviews_of(view, app)),
         )
 
     def _keeps_settings(self, volumes: AppVolumes) -> bool:

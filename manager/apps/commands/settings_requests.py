@@ -26,6 +26,7 @@ from shoal.model.apps.settings import check_app_name, label_notice, withheld_val
 from shoal.model.apps.versions import short_name
 from shoal.model.errors import Conflict
 from shoal.model.formats.wording import first_names
+from shoal.model.git.reviews import SCOPE_SUFFIX
 
 _NAMED = 10
 _AUDITED = 50
@@ -56,7 +57,7 @@ class SettingsRequests:
     """The current caller's requests about one app's variables and secrets."""
 
     def __init__(self, operations: Operations, clock: Clock, app: str) -> None:
-        check_app_name(app)
+        check_app_name(app.removesuffix(SCOPE_SUFFIX))
         self._operations = operations
         self._view = operations.memory
         self._app = app

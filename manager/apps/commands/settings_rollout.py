@@ -19,6 +19,7 @@ from shoal.common.clock import Clock
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.changes import Change, Group
+from shoal.model.git.reviews import SCOPE_SUFFIX
 
 Verify = Callable[[Send, Verdict, list[str]], Awaitable[None]]
 """Checks that the given services respond, and sends the verdict."""
@@ -107,7 +108,10 @@ class SettingsRollout:
 
     def _verdict_without_rollout(self) -> Verdict:
         status = app_status(self._view, self._app, self._operations.me)
-        if not status.services:
+        if self._app.endswith(SCOPE_SUFFIX):
+            app = self._app.removesuffix(SCOPE_SUFFIX)
+            summary = f"Stored for the review apps of {app}; each gets it with its next deploy"
+        elif not status.services:
             summary = f"Stored for {self._app}; its first deploy applies it"
         elif self._options.no_deploy:
             summary = f"Stored for {self._app}; `shoal env apply` or a deploy applies it"

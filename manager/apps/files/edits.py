@@ -26,6 +26,7 @@ from manager.apps.volumes.bind_mounts import with_mounts
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.control.spec_defaults import canonical_service
 from manager.view import View
+from shoal.model.apps.names import service_key
 from shoal.model.apps.one_shot import keeping_one_shot
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.apps.versions import app_of, short_name
@@ -33,6 +34,8 @@ from shoal.model.autoscaling.manual import with_open_replicas
 from shoal.model.autoscaling.settings import scale_settings
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
 from shoal.model.defaults import image_of, mounts_in
+from shoal.model.git.review_document import review_document, service_routes
+from shoal.model.git.reviews import REVIEW_LABEL
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, SHARE_VOLUMES, flag_domains
 from shoal.model.spec.service import ServiceSpec
@@ -54,6 +57,8 @@ def converted(
     """Convert a document for one app's services. `stored` must reference networks by name."""
     findings, by_name = Findings(), {short_name(spec): spec for spec in stored}
     name, paths = app_of(stored[0].labels), frozenset(bind_volumes(stored))
+    if domains := [spec.labels[REVIEW_LABEL] for spec in stored if REVIEW_LABEL in spec.labels]:
+        document = review_document(_with_given_domains(document, by_name), name, domains[0])
     app = convert_with_gaps(name, _with_flags(document, by_name), files, {}, findings, paths)
     present = {key: one for key in app.services if (one := by_name.get(key.replace(".", "-")))}
     services = {}
@@ -65,6 +70,20 @@ def converted(
             spec = replace(spec, task_template=replace(spec.task_template, networks=()))
         services[key] = replace(service, spec=replace(spec, name=present.get(key, spec).name))
     return Converted(document, with_services(app, services), present, tuple(findings.refusals))
+
+
+def _with_given_domains(
+    document: Mapping[str, Any], stored: Mapping[str, ServiceSpec]
+) -> Mapping[str, Any]:
+    """Add the domains that a review app's deploy did not take from the files."""
+    services = dict(document["services"])
+    for key, service in services.items():
+        labels = stored[name].labels if (name := service_key(key)) in stored else {}
+        if DOMAIN_LABEL in labels and (
+            flag_domains(labels) or not service_routes(service).hosts
+        ):
+            services[key] = {**service, WIRE_DOMAIN_KEY: labels[DOMAIN_LABEL]}
+    return {**document, "services": services}
 
 
 def _with_flags(

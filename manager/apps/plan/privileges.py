@@ -14,9 +14,7 @@ from manager.sidecars import linked_specs
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
-from shoal.model.api.route import DEPLOYER
 from shoal.model.apps.versions import short_name
-from shoal.model.audit import role_text
 from shoal.model.changes import Change
 from shoal.model.errors import PermissionDenied
 from shoal.model.objects import Config, Network, Secret, Service
@@ -53,7 +51,6 @@ async def check_borders(operations: Operations, target: Target, plan: DeployPlan
     """Check what a limited user has prepared with that user's rights, also for an admin."""
     if caller_apps():  # the whole plan was checked so
         return
-    role = role_text(DEPLOYER, [target.app.name])
     for step in plan.services:
         if (setting := target.confined.get(step.spec.name)) is None:
             continue
@@ -62,7 +59,7 @@ async def check_borders(operations: Operations, target: Target, plan: DeployPlan
             names.update(name for _, name in references_of(wanted.spec))
         changes = [c for c in plan.all_changes if _name_of(c) in names]
         try:
-            with acting_as(replace(current_caller(), role=role)):
+            with acting_as(current_caller().limited_to(target.app.name)):
                 await operations.writer.admit(changes)
         except PermissionDenied as error:
             raise PermissionDenied(f"{error}. It would get {setting}") from error

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from manager.apps.intents.kinds import Deploy
 from manager.apps.specs.service_risks import adopted_paths
-from manager.view import View, adopted_volumes
+from manager.view import View, adopted_volumes, is_review_app
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.api.volume_backups import app_command
 from shoal.model.apps.records import AppOrigin
@@ -13,6 +13,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.backup import SCHEDULED
 from shoal.model.defaults import mounts_in
 from shoal.model.formats.wording import first_names
+from shoal.model.git.reviews import REVIEW_LABEL
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volume_backups import VolumeSchedule
@@ -26,13 +27,17 @@ def rename_risks(
 ) -> Iterator[RiskyChange]:
     """Yield a risk for the oldest apps with data that a new app's project was deployed as."""
     app, origin = deploy.app.name, deploy.origin
-    if origin is None or view.services_of_app(app):
+    if (
+        origin is None
+        or view.services_of_app(app)
+        or any(REVIEW_LABEL in s.labels for s in specs)
+    ):
         return
     found = [
         (old, volumes)
         for record in sorted(view.all_keyed(AppOrigin), key=lambda record: record.created_at)
         if record.origin.is_same_project(origin)
-        if caller_sees(old := record.id.partition("/")[2])
+        if caller_sees(old := record.id.partition("/")[2]) and not is_review_app(view, old)
         if (volumes := _left_behind(view, old, app, specs))
     ]
     for old, volumes in found[:_APPS_SHOWN]:

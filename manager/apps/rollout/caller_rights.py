@@ -1,6 +1,6 @@
 """Ties a stored rollout to its caller's account, because it outlives the request. Pure."""
 
-from manager.view import View
+from manager.view import View, with_review_apps
 from shoal.model.access.api import Role
 from shoal.model.access.records import SETTINGS_NAME, AppUser, OidcProvider, User, apps_of
 from shoal.model.audit import Caller
@@ -31,7 +31,7 @@ def lost_rights(view: View, rollout: AppRollout) -> str:
     account = _account(view, caller.name)
     if _mark(account) != rollout.account:
         what = "no longer has access"
-    elif isinstance(account, User) and not _has_role_of(account, caller, rollout.app):
+    elif isinstance(account, User) and not _has_role_of(view, account, caller, rollout.app):
         what = f"no longer has the role {caller.role}"
     else:
         return ""
@@ -51,7 +51,9 @@ def _mark(account: User | OidcProvider | None) -> str:
     return account.stamp if account is not None else ""
 
 
-def _has_role_of(user: User, caller: Caller, app: str) -> bool:
+def _has_role_of(view: View, user: User, caller: Caller, app: str) -> bool:
     if not user.role.includes(Role.DEPLOYER if caller.is_limited else Role.ADMIN):
         return False
-    return not apps_of(user) or (bool(caller.apps) and app in apps_of(user))
+    return not apps_of(user) or (
+        bool(caller.apps) and app in with_review_apps(view, apps_of(user))
+    )

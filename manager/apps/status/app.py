@@ -30,10 +30,12 @@ from manager.view import (
     public_addresses_of,
 )
 from shoal.model.api.apps import AppStatus, ServiceStatus
+from shoal.model.api.review_apps import ReviewStatus
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import VersionState, app_of, short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
@@ -52,7 +54,7 @@ _UPDATE_WORDS = {
 def app_status(view: View, app: str, host: NodeID) -> AppStatus:
     """Return an app's status. Ports that are the same on all nodes are shown at `host`."""
     services = sorted(view.services_of_app(app), key=lambda service: service.spec.name)
-    history = read_history(view, app)
+    history, review = read_history(view, app), view.keyed(ReviewApp, app)
     return AppStatus(
         name=app,
         version=history.current_number,
@@ -61,6 +63,21 @@ def app_status(view: View, app: str, host: NodeID) -> AppStatus:
             service_status(view, service, readiness_of(view, service), host)
             for service in services
         ),
+        review=review_status(view, review) if review else None,
+    )
+
+
+def review_status(view: View, review: ReviewApp) -> ReviewStatus:
+    services = view.services_of_app(review.own_name) if active_settings(view) else ()
+    urls = {url for service in services for url in urls_of(service.spec)}
+    return ReviewStatus(
+        name=review.name,
+        app=review.own_name,
+        of=review.app,
+        domain=review.domain,
+        urls=tuple(sorted(urls, key=lambda url: (len(url.split("/")[2]), url))),
+        expires=review.expires,
+        is_ending=review.is_ending,
     )
 
 

@@ -9,7 +9,7 @@ from manager.backup.volumes.coverage import deployed_apps
 from manager.backup.volumes.status import SETTLE, Schedule, schedule_of
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.store.keyed_changes import put
-from manager.view import View
+from manager.view import View, is_review_app
 from shoal.model.api.volume_backups import DefinitionStatus
 from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.changes import Change
@@ -25,7 +25,9 @@ def covered_apps(view: View) -> list[str]:
     if (schedule := schedule_of(view)) is None or paused_place(view) is not None:
         return []
     return [
-        app for app in deployed_apps(view) if schedule.covers(app) and view.services_of_app(app)
+        app
+        for app in deployed_apps(view)
+        if schedule.covers(app) and view.services_of_app(app) and not is_review_app(view, app)
     ]
 
 

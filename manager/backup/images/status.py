@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import paused_place
-from manager.view import View
+from manager.view import View, is_review_app
 from shoal.model.apps.names import built_image_name
 from shoal.model.apps.project_binds import is_data_image, is_uploaded
 from shoal.model.apps.versions import AppVersion, VersionState, app_of, short_name
@@ -43,11 +43,13 @@ def needed_images(view: View) -> list[NeededImage]:
     """Return the images of all services, and of the last version of their apps.
 
     A change that has not finished may still fail, so it also needs those of its rollback.
+    Review apps need none.
     """
-    specs = [service.spec for service in view.services()]
+    services = [s for s in view.services() if not is_review_app(view, app_of(s.spec.labels))]
+    specs = [service.spec for service in services]
     earlier = [
         service.previous_spec
-        for service in view.services()
+        for service in services
         if service.previous_spec is not None and service.update_status is not None
         if service.update_status.state is UpdateState.UPDATING
     ]

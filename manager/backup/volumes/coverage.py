@@ -13,7 +13,7 @@ from manager.orchestration.scheduler.volume_claims import (
     shared_plugins,
 )
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
-from manager.view import View, adopted_volumes
+from manager.view import View, adopted_volumes, is_review_app
 from shoal.model.api.volume_backups import UncoveredData, is_same_volume
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.names import object_name
@@ -198,7 +198,10 @@ def _may_skip(view: View, spec: ServiceSpec, mount: Mount, name: str) -> bool:
     """Whether a service excludes a volume, and has the say.
 
     A reader has it only if it names the volume, and no service of the app writes to it.
+    The volumes of a review app are never backed up.
     """
+    if is_review_app(view, app_of(spec.labels)):
+        return True
     if not mount.source or _writes(spec, mount.source):
         return _is_excluded(spec, mount, name)
     return _is_excluded(spec, mount, name, by_name=True) and not any(

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import record_of, schedule_of
 from manager.store.keyed_changes import put
-from manager.view import View
+from manager.view import View, is_review_app
 from shoal.model.api.repositories import check_retention
 from shoal.model.api.volume_backups import BackupRequest, VolumeSelection, is_same_volume
 from shoal.model.backup import SCHEDULED, BackupSchedule
@@ -75,6 +75,8 @@ def scheduled_volumes(view: View, app: str, texts: Sequence[str], lack: str) -> 
     """Return the named volumes that the schedule backs up; without any, the app has `lack`."""
     if not view.services_of_app(app):
         raise NotFound(f"app {app} has no services: see shoal ps")
+    if is_review_app(view, app):
+        raise FailedPrecondition(f"app {app} has {lack}: review apps are not backed up")
     if (schedule := schedule_of(view)) is None or not schedule.covers(app):
         raise FailedPrecondition(
             f"no backup schedule covers app {app}: an admin sets one with"

@@ -14,6 +14,7 @@ from manager.ingress.dns.zones import managed_names, why_no_challenges
 from manager.ingress.domain_ownership import names_for_certificates
 from manager.ingress.traefik_service import active_settings
 from manager.view import View
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import (
     Certificate,
@@ -53,6 +54,13 @@ class Inventory:
             for _, name in managed_names(view)
             if is_wildcard(name.name) and not why_not_acme(name.name, self.spec, "")
         )
+        # Review apps come and go, and authorities limit the number of certificates.
+        self.names |= {
+            name
+            for name in {f"*.{review.domain}" for review in view.all_keyed(ReviewApp)}
+            if name in map(wildcard_of, self._routed)
+            and not why_not_acme(name, self.spec, why_no_challenges(view, name))
+        }
         self._why_no_zone = {
             name: why_no_challenges(view, name) for name in self.names if is_wildcard(name)
         }

@@ -21,6 +21,8 @@ from shoal.model.spec.network import ENCRYPTED, HOST, HOST_NETWORK, MTU, Network
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, LogDriver, Privileges, SELinuxContext
 
+THAT_NEEDS = ": that needs "
+"""Separates a refusal from the rights that would avoid it."""
 _HARMLESS = """
     container_id_file port_bindings publish_all_ports restart_policy auto_remove volume_driver
     console_size cap_drop dns dns_options dns_search extra_hosts group_add links readonly_rootfs
@@ -48,14 +50,14 @@ _LOG_FILE_OPTIONS = ("syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key")
 def refuse(subject: str, privileges: Iterable[str]) -> None:
     """Raise `PermissionDenied` if there are privileges; `subject` is like `service web has`."""
     if found := ", ".join(dict.fromkeys(privileges)):
-        raise PermissionDenied(f"{subject} {found}: that needs the role admin, not deployer")
+        raise PermissionDenied(f"{subject} {found}{THAT_NEEDS}the role admin, not deployer")
 
 
 def refuse_outside(subject: str, crossings: Iterable[str]) -> None:
     """Raise `PermissionDenied` if a user who is limited to apps would reach outside them."""
     if found := ", ".join(dict.fromkeys(crossings)):
         raise PermissionDenied(
-            f"{subject} {found}: that needs a user who is not limited to apps"
+            f"{subject} {found}{THAT_NEEDS}a user who is not limited to apps"
         )
 
 

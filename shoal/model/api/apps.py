@@ -25,6 +25,7 @@ from typing import Any
 from msgspec import field
 
 from shoal.model.api.canaries import CanaryOptions, CanaryStatus
+from shoal.model.api.review_apps import ReviewStatus
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.project_binds import LocalBind
 from shoal.model.apps.records import Commit, ProjectOrigin
@@ -203,12 +204,14 @@ class AppStatus(SwarmJSON, frozen=True, kw_only=True):
         version: 0 if its services have parts of several.
         behind: the services that lack a release or a value which others have, or whose update
             is paused half way. The app is then partly updated. Empty while a deploy runs.
+        review: set for a review app.
     """
 
     name: str
     version: int = 0
     services: tuple[ServiceStatus, ...] = ()
     behind: tuple[str, ...] = ()
+    review: ReviewStatus | None = None
 
 
 class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
@@ -225,7 +228,10 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
             whose anonymous volume it is.
         source_note: what becomes of the git source that deploys the app, if it has one.
         is_incomplete: a volume that should be deleted is left; a repeated request deletes it.
-        is_stopping: some tasks were still stopping when the response was sent.
+        is_stopping: some tasks were still stopping when the response was sent. Of a review app:
+            the leader has not finished, as when a node is down.
+        is_review: it is a review app, whose volumes always go with it.
+        kept_reviews: the app's review apps, which stay.
     """
 
     services: tuple[str, ...] = ()
@@ -239,6 +245,8 @@ class AppRemoval(SwarmJSON, frozen=True, kw_only=True):
     source_note: str = ""
     volume_notes: Mapping[str, str] = field(default_factory=dict)
     is_incomplete: bool = False
+    is_review: bool = False
+    kept_reviews: tuple[str, ...] = ()
 
 
 class Progress(SwarmJSON, frozen=True, kw_only=True):

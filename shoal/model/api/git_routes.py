@@ -10,7 +10,17 @@ SOURCE_SYNC = Route("POST", "/shoal/v1/apps/{app}/git/sync", ADMIN, feature="git
 SOURCE_WAKE = Route("POST", "/shoal/v1/apps/{app}/git/wake", ADMIN, audit=None, feature="git")
 SOURCE_LOG = Route("GET", "/shoal/v1/apps/{app}/git/log", DEPLOYER, stream=True, feature="git")
 
-REVIEW_LIST = Route("GET", "/shoal/v1/apps/{app}/reviews", VIEWER, feature="reviews")
-REVIEW_CLAIM = Route("POST", "/shoal/v1/apps/{app}/reviews", DEPLOYER, feature="reviews")
+REVIEW_LIST = Route(
+    "GET", "/shoal/v1/apps/{app}/reviews", VIEWER, scope=Scope.HANDLER, feature="reviews"
+)
+REVIEW_CLAIM = Route(
+    "POST", "/shoal/v1/apps/{app}/reviews", DEPLOYER, scope=Scope.HANDLER, feature="reviews"
+)
+# From the leader to each node, with `ReviewFiles`
+REVIEW_FILES_REMOVE = Route(
+    "POST", "/shoal/review-files/{app}/remove", ADMIN, audit=None, feature="review files"
+)
+BUILD_PATHS = frozenset({"/build", "/grpc", "/session", "/shoal/v1/files"})
+"""The routes that make images. With `REVIEW_HEADER`, they have that review app's rights."""
 
 GIT_JOB = Route("POST", "/shoal/git-jobs", ADMIN, stream=True, audit=None, feature="git jobs")

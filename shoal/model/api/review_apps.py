@@ -1,13 +1,17 @@
 """The bodies of `/shoal/v1/apps/APP/reviews`.
 
     GET  /shoal/v1/apps/APP/reviews    a list of ReviewStatus
-    POST /shoal/v1/apps/APP/reviews    ReviewRequest -> ReviewStatus; creates or extends one
+    POST /shoal/v1/apps/APP/reviews    ReviewRequest -> ReviewClaim; creates or extends one
 
 A review app is deployed, shown and removed like any app, under the name in `ReviewStatus.app`.
+The variables and secrets that they share are the settings of the app `APP:review`.
 """
 
 from datetime import datetime
 
+from msgspec import field
+
+from shoal.model.api.app_settings import SettingsList
 from shoal.model.formats.json_names import FullJSON
 
 
@@ -38,3 +42,23 @@ class ReviewStatus(FullJSON, frozen=True, kw_only=True):
     urls: tuple[str, ...] = ()
     expires: datetime | None = None
     is_ending: bool = False
+
+
+class ReviewClaim(ReviewStatus, frozen=True, kw_only=True):
+    """What a client needs to deploy a review app.
+
+    Attributes:
+        is_new: it did not exist before this request.
+        settings: of a dry run: the variables and secrets that it would have.
+        domains: by service, those that commands have given to the app of which it is a copy.
+    """
+
+    is_new: bool = False
+    settings: SettingsList | None = None
+    domains: dict[str, str] = field(default_factory=dict)
+
+
+class ReviewFiles(FullJSON, frozen=True, kw_only=True):
+    """The manifests of a removed review app's images, of which any node may have a copy."""
+
+    digests: tuple[str, ...] = ()

@@ -25,6 +25,7 @@ Feature = Literal[
     "observability",
     "recovery",
     "replication",
+    "review files",
     "reviews",
     "self-test",
     "traffic",

@@ -12,6 +12,7 @@ _REFERENCE = re.compile(
 )
 _BRACE_OR_LINE_END = re.compile(r"[{}\n]")
 _MAX_DEPTH, _MAX_CHARACTERS = 32, 16 << 20
+HOW_TO_SET = "set it with `shoal env set`, in the shell or in .env"
 _INVALID = "invalid interpolation: write ${NAME} or ${NAME:-default}, or $$ for a dollar sign"
 
 
@@ -75,7 +76,7 @@ class Interpolator:
             return self._value(name, variables)
         word = self.text(word, variables, depth)
         if operator[-1] == "?" and self._is_strict:
-            hint = word or "set it with `shoal env set`, in the shell or in .env"
+            hint = word or HOW_TO_SET
             raise ValueError(f"the required variable {name} has no value: {hint}")
         return word
 

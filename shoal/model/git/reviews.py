@@ -3,11 +3,17 @@
 import hashlib
 import re
 from datetime import datetime, timedelta
+from urllib.parse import quote, unquote
 
 from shoal.model.errors import InvalidArgument
 from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.objects import KeyedObject
 
+REVIEW_LABEL = "io.shoal.review-domain"
+"""On each service of a review app. Its value is empty if there is no review domain."""
+REVIEW_HEADER = "X-Shoal-Review"
+"""Names the review app that a request is for, so that a build has only that app's rights."""
+SCOPE_SUFFIX = ":review"
 DEFAULT_LIMIT = 5
 LIFETIME = timedelta(days=14)
 _NAME_LENGTH = 40
@@ -81,3 +87,31 @@ def review_app_name(app: str, name: str) -> str:
     digest = hashlib.sha256(f"{app}\0{name}".encode(errors="replace")).hexdigest()
     readable = re.sub(r"[^a-z0-9]+", "-", f"{app}-{name}".lower())
     return f"{readable[: _NAME_LENGTH - _HASH_LENGTH - 1].strip('-')}-{digest[:_HASH_LENGTH]}"
+
+
+def review_scope(app: str) -> str:
+    """Return the name for all review apps of an app, in a user's limit and for shared settings.
+
+    No app can have that name, so an older manager grants nothing with it.
+    """
+    return app + SCOPE_SUFFIX
+
+
+def is_own_domain(host: str, own_name: str, domain: str) -> bool:
+    """Whether a review app with this review domain may have a domain.
+
+    >>> [is_own_domain(f"{word}.test", "a-1", "test") for word in ("a-1", "a-1-x", "a-12")]
+    [True, True, False]
+    """
+    label, _, parent = host.partition(".")
+    return parent == domain and f"{label}-".startswith(f"{own_name}-")
+
+
+def review_header(app: str, name: str) -> str:
+    return f"{app}/{quote(name, safe='')}"
+
+
+def parse_review_header(text: str) -> tuple[str, str]:
+    """Return the app, and the own name of its review app."""
+    app, _, name = text.partition("/")
+    return app, review_app_name(app, unquote(name))
