@@ -2,13 +2,14 @@
 
 import argparse
 
-from shoal.cli.apps import lifecycle, remove
+from shoal.cli.apps import lifecycle, ps, remove
 from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.backup import app_backups, app_restore, restore_tests
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import add_subcommands
 
 _MODULES = (
+    ps,
     lifecycle,
     remove,
     app_backups,

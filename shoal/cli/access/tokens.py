@@ -6,6 +6,7 @@ import sys
 import msgspec
 
 from shoal.cli.apps.app_selection import APP_VARIABLE, selected_app
+from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.subcommands import add_subcommands
@@ -16,6 +17,7 @@ from shoal.model.access.token_format import TOKEN_VARIABLE
 from shoal.model.api.shoal_routes import TOKEN_CREATE, TOKEN_LIST, TOKEN_REMOVE
 from shoal.model.api.tokens import CreatedToken, TokenRequest, TokenStatus
 from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.git.reviews import review_scope
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -33,6 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="an app that it may use, which need not exist yet; repeat it for several (default:"
         f" {APP_VARIABLE}, or the project in this directory)",
     )
+    add("--review", action="store_true", help="only for the review apps of those apps")
     roles = [Role.DEPLOYER.value, Role.VIEWER.value]
     add("--role", type=str.lower, choices=roles, default=roles[0], help="default: deployer")
     add("--days", type=int, help="let it expire (default: valid until it is removed)")
@@ -70,8 +73,11 @@ async def list_tokens(client: Client) -> list[TokenStatus]:
 async def _create(client: Client, arguments: argparse.Namespace) -> int:
     """Create a token; print only its value to stdout."""
     await list_tokens(client)
+    apps = arguments.apps or [await selected_app(client, arguments)]
+    if arguments.review:
+        await list_reviews(client, apps[0])  # an older manager gets a clear message
     request = TokenRequest(
-        apps=tuple(arguments.apps or [await selected_app(client, arguments)]),
+        apps=tuple(map(review_scope, apps) if arguments.review else apps),
         name=arguments.name,
         role=Role(arguments.role),
         days=arguments.days,

@@ -6,6 +6,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager
 from enum import Enum, auto
+from functools import partial
 from typing import TypeVar
 
 from msgspec import Struct
@@ -97,7 +98,8 @@ class BindFiles:
                 check_subpath(directory, root, bind.source)
             hidden = hidden_paths(document, root.path) if all_are_relative else []
             wanted = replace(root, excluded=(*root.excluded, *hidden))
-            self._scans.append(await _stoppable(scan_root, directory, wanted))
+            listing = partial(scan_root, is_review=self._project.is_review)
+            self._scans.append(await _stoppable(listing, directory, wanted))
         for scan in self._scans:
             for notice in scan_notices(scan):
                 self._display.note(notice)

@@ -66,6 +66,16 @@ def _left_out(scan: Scan) -> str:
         amount = f"at least {amount}" if left_out.files else "all untracked files"
     names = _first([scan.source.label_of(name) for name in left_out.names])
     listed = f"Left out: {amount}{': ' if names else ''}{names}"
+    if scan.is_review:
+        other = (
+            ", or mount the folder with :ro"
+            if scan.git_files is None and scan.root.volume
+            else ""
+        )
+        return (
+            f"{label}: a review app gets only files that Git tracks. {listed}. To send one, add"
+            f" it to Git{other}"
+        )
     if why := scan.root.why_unlisted:
         return f"{label}: untracked files cannot be compared with its volume ({why}). {listed}"
     rule = "databases and new files that may be data are not sent"

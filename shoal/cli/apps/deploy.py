@@ -30,6 +30,7 @@ from shoal.cli.apps.listings import print_plan
 from shoal.cli.apps.project_folder import ProjectFolder, UnreadableProject
 from shoal.cli.apps.replication_check import check_manager_replicates
 from shoal.cli.apps.report import report
+from shoal.cli.apps.review_deploy import ReviewDeploy
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_target, list_replicas
 from shoal.cli.build.planning import plan_builds
@@ -42,6 +43,7 @@ from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
+from shoal.model.api.review_apps import ReviewRequest
 from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
 from shoal.model.apps.warnings import is_warning, warning_notices
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
@@ -93,6 +95,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_list("--host", dest="domain", help=argparse.SUPPRESS)  # the older spelling
     add("--email", default="", help="get certificates from Let's Encrypt and accept its terms")
+    add("--review", metavar="NAME", help="deploy a separate copy, with its own URL and data")
+    add(
+        "--review-domain",
+        default="",
+        metavar="DOMAIN",
+        help="serve review apps at names below DOMAIN; later ones keep it",
+    )
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them"
@@ -118,16 +127,26 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    if arguments.watch and arguments.canary.holds:
-        say("shoal deploy: error: --watch cannot be combined with --canary or --preview")
+    if conflict := _conflict_of_flags(arguments):
+        say(f"shoal deploy: error: {conflict}")
         return 2
     try:
         folder = project_folder(arguments, os.environ)
     except UnreadableProject as error:
-        if error.app and not arguments.dry_run:
+        if error.app and not arguments.dry_run and arguments.review is None:
             connect_and_note(arguments, error.app)
         raise
     return run_with_client(arguments, partial(deploy_folder, Caller(), folder))
+
+
+def _conflict_of_flags(arguments: argparse.Namespace) -> str:
+    if arguments.watch and arguments.canary.holds:
+        return "--watch cannot be combined with --canary or --preview"
+    if arguments.review is None:
+        return "--review-domain needs --review NAME" if arguments.review_domain else ""
+    if arguments.watch or arguments.canary.holds:
+        return "--review cannot be combined with --watch, --canary or --preview"
+    return ""
 
 
 def project_folder(
@@ -153,17 +172,28 @@ async def deploy_folder(
 ) -> int:
     options = convert(arguments, DeployOptions, from_attributes=True)
     visit = await check_cluster(client, folder.directory, arguments)
+    review = None
+    if arguments.review is not None:
+        request = ReviewRequest(
+            name=arguments.review, domain=arguments.review_domain, dry_run=options.dry_run
+        )
+        review = await ReviewDeploy.begin(client, folder, request)
+    app = review.existing_app if review else folder.name
     with ExitStack() as at_end:
-        async with nullcontext() if options.dry_run else noting_failure(client, folder.name):
-            project = await folder.load(client)
+        async with (
+            noting_failure(client, app) if app and not options.dry_run else nullcontext()
+        ):
+            project = await (review or folder).load(client)
             for warning in reversed(warning_notices(project.warnings)):
                 at_end.callback(say, warning)
             project = caller.adapt(await _prepared(project, client, options))
+            project = await asyncio.to_thread(review.adapt, project) if review else project
         if options.dry_run:
             return await _dry_run(client, project, options)
         rollout = caller.rollout(client, project.name, options)
         if not options.watch:
-            return await _deploy(rollout, project, options, visit)
+            async with review.claimed(rollout) if review else nullcontext():
+                return await _deploy(rollout, project, options, visit)
         async with noting_failure(client, project.name):
             rules = watch_rules(project, services_to_deploy(project, options))
         status = await _deploy(rollout, project, options, visit)

@@ -59,6 +59,16 @@ def _web_service(project: Project, candidates: Sequence[str], domain: str) -> st
     )
 
 
+def likely_web_service(project: Project) -> str:
+    """Return the service that most likely serves a site; "" if none is known to have a port."""
+    services = project.services
+    choices = list(_web_service_choices(project, list(services)))[1:]
+    needed = {name for service in services.values() for name in service.get("depends_on", ())}
+    with_ports = (name for name in services if services[name].keys() & {"ports", "expose"})
+    choices.append([name for name in with_ports if name not in needed])
+    return next((found[0] for found in choices if len(found) == 1), "")
+
+
 def _web_service_choices(project: Project, candidates: Sequence[str]) -> Iterator[list[str]]:
     """Yield candidates for the web service, best guess first, avoiding databases."""
     services = {name: project.services[name] for name in candidates}

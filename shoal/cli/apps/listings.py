@@ -1,8 +1,9 @@
 """Prints an app's service status and a deploy's planned changes."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from shoal.cli.apps.canaries import state_text
+from shoal.cli.apps.review_listing import lifetime
 from shoal.cli.tables import print_table
 from shoal.model.api.apps import AppStatus, Plan, PlannedChange, ServiceStatus
 from shoal.model.formats.wording import counted
@@ -12,6 +13,28 @@ def addresses(services: Iterable[ServiceStatus]) -> str:
     return ", ".join(
         address for service in services for address in (*service.urls, *service.ports)
     )
+
+
+def print_apps(apps: Sequence[AppStatus], state_of: Callable[[AppStatus], str]) -> None:
+    """Print a row for each app, and a column for review apps if there are any."""
+    has_reviews = any(app.review for app in apps)
+
+    def row(app: AppStatus) -> tuple[str, ...]:
+        running = sum(service.running for service in app.services)
+        desired = sum(service.desired for service in app.services)
+        cells = app.name, str(app.version), f"{running}/{desired}", state_of(app)
+        review = app.review and f"{app.review.name} of {app.review.of}, {lifetime(app.review)}"
+        return (*cells, addresses(app.services), *[review or ""] * has_reviews)
+
+    headings = (
+        "APP",
+        "VERSION",
+        "REPLICAS",
+        "STATE",
+        "ADDRESSES",
+        *["REVIEW APP"] * has_reviews,
+    )
+    print_table(headings, map(row, apps))
 
 
 def print_services(services: Iterable[ServiceStatus]) -> None:

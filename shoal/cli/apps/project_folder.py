@@ -11,6 +11,7 @@ from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.compose.project_name import name_despite_errors
+from shoal.common.compose.file_reader import Files
 from shoal.model.api.app_settings import SettingsList
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
 from shoal.model.apps.settings import without_values
@@ -31,40 +32,40 @@ class UnreadableProject(InvalidArgument):
 class ProjectFolder:
     """A project whose name is known. Creating it blocks while it reads files."""
 
-    def __init__(self, options: ProjectOptions) -> None:
-        self._options = options
-        self._files = LocalFiles(options.stdin)
+    def __init__(self, options: ProjectOptions, files: Files | None = None) -> None:
+        self.options = options
+        self.files = files or LocalFiles(options.stdin)
         try:
-            self._found = locate(options, self._files)
+            self.found = locate(options, self.files)
         except (InvalidArgument, OSError) as error:
             message = str(error)
             if isinstance(error, OSError):
                 message = f"cannot read {error.filename}: {error.strerror}"
             raise UnreadableProject(
-                message, name_despite_errors(options, self._files)
+                message, name_despite_errors(options, self.files)
             ) from error
-        self.name = self._found.name
-        self.directory = self._found.directory
+        self.name = self.found.name
+        self.directory = self.found.directory
 
     async def load(self, client: Client) -> Project:
-        settings = await stored_settings(client, SETTINGS_REVEAL, self._found.name)
+        settings = await stored_settings(client, SETTINGS_REVEAL, self.found.name)
         return await asyncio.to_thread(self.load_with, settings or SettingsList())
 
     def load_with(self, settings: SettingsList) -> Project:
         variables = {one.name: one for one in (*settings.variables, *settings.running)}
         stored = {name: one.value for name, one in variables.items() if one.value is not None}
         options = replace(
-            self._options,
-            name=self._found.name,
+            self.options,
+            name=self.found.name,
             stored=stored,
             stored_secrets=frozenset(secret.name for secret in settings.secrets),
             untrusted=frozenset(name for name in stored if not variables[name].by_admin),
         )
         try:
-            project = load_project(options, self._files)
+            project = load_project(options, self.files)
         except InvalidArgument as error:
             raise without_values(_with_advice(error) if stored else error, stored) from None
-        local, used = self._found.variables, project.variables.stored
+        local, used = self.found.variables, project.variables.stored
         if names := sorted(name for name in used if local.get(name, used[name]) != used[name]):
             warning = (
                 f"{first_names(names, _NAMED)}: using the value of `shoal env set`, not that of"

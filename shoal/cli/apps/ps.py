@@ -7,11 +7,12 @@ import msgspec
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
-from shoal.cli.apps.listings import addresses, print_services, with_lag
+from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
@@ -19,6 +20,13 @@ from shoal.model.api.apps import AppStatus
 from shoal.model.api.shoal_routes import APP_LIST
 from shoal.model.autoscaling.records import KEPT_CHANGES
 from shoal.model.formats.wording import ago
+
+
+def add_commands(commands: Subcommands) -> None:
+    meaning = "list apps and review apps, like `shoal ps`"
+    parser = commands.add_parser("ls", help=meaning, description=meaning)
+    add_arguments(parser)
+    parser.set_defaults(action=run)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -49,23 +57,13 @@ async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.json:
         print(msgspec.json.encode(apps).decode())
     else:
-        print_table(("APP", "VERSION", "REPLICAS", "STATE", "ADDRESSES"), map(_app_row, apps))
+        print_apps(apps, _states)
     return 0
 
 
-def _app_row(app: AppStatus) -> tuple[str, ...]:
-    running = sum(service.running for service in app.services)
-    desired = sum(service.desired for service in app.services)
-    states = (
-        ", ".join(sorted({short_state(service) for service in app.services})) or "no services"
-    )
-    return (
-        app.name,
-        str(app.version),
-        f"{running}/{desired}",
-        with_lag(states, app),
-        addresses(app.services),
-    )
+def _states(app: AppStatus) -> str:
+    states = ", ".join(sorted({short_state(service) for service in app.services}))
+    return with_lag(states or "no services", app)
 
 
 async def _show_app(client: Client, arguments: argparse.Namespace) -> int:

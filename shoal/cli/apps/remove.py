@@ -5,7 +5,8 @@ import shlex
 from collections.abc import Iterator
 
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.apps.targets import qualified_name, target_name
+from shoal.cli.apps.review_listing import list_reviews
+from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
@@ -13,7 +14,7 @@ from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppRemoval
 from shoal.model.api.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import counted
 
 
@@ -32,6 +33,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--volumes",
         action="store_true",
         help="delete its volumes on all nodes, except external ones and those that others use",
+    )
+    parser.add_argument(
+        "--review", metavar="NAME", help="remove this review app of APP instead, with its data"
     )
     add_app_argument(parser)
     add_yes_argument(parser)
@@ -55,12 +59,23 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
     print(f"Removed app {app}:")
     for line in _summary(removal, "removed", "kept"):
         print(printable(line))
-    if removal.is_stopping:
+    if removal.is_stopping and removal.is_review:
+        print(
+            "The cluster is still deleting its data, and waits for nodes that are down."
+            " `shoal app ls` lists it until then."
+        )
+    elif removal.is_stopping:
         print("Some of its tasks are still stopping.")
     return int(removal.is_incomplete)
 
 
 async def _app_to_remove(client: Client, arguments: argparse.Namespace) -> str:
+    if arguments.review is not None:
+        app = await named_app(client, arguments, arguments.app)
+        for review in await list_reviews(client, app):
+            if review.name == arguments.review:
+                return review.app
+        raise NotFound(f"app {app} has no review app {arguments.review!r}: see `shoal app ls`")
     found = await qualified_name(client, arguments, arguments.app, may_be_gone=True)
     app, _, service = found.partition("/")
     if service:
@@ -103,3 +118,5 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
         yield f"- {keep} volume {volume} with its data" + (f": {note}" if note else "")
     for item in removal.kept_settings:
         yield f"- {keep} {item}, which its data may need"
+    for app in removal.kept_reviews:
+        yield f"- {keep} review app {app} until it expires, or until `shoal app rm {app}`"

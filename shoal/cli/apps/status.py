@@ -8,12 +8,11 @@ import msgspec
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
-from shoal.cli.apps.listings import addresses, print_services, with_lag
+from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.node_dependencies import NodeDependency
@@ -189,7 +188,7 @@ async def _print_apps(client: Client, apps: Sequence[AppStatus], selected: str) 
     if not apps:
         print("No apps. Deploy one with `shoal deploy`.")
         return
-    print_table(("APP", "VERSION", "REPLICAS", "STATE", "ADDRESSES"), map(_row, apps))
+    print_apps(apps, app_state)
     for app in apps:
         if app.name == selected:
             print()
@@ -197,10 +196,3 @@ async def _print_apps(client: Client, apps: Sequence[AppStatus], selected: str) 
             print_scaling(app.services, changes=1)
             await print_last_rollout(client, app.name)
             await print_running_canaries(client, app.name, app.services)
-
-
-def _row(app: AppStatus) -> tuple[str, ...]:
-    running = sum(service.running for service in app.services)
-    desired = sum(service.desired for service in app.services)
-    replicas = f"{running}/{desired}"
-    return app.name, str(app.version), replicas, app_state(app), addresses(app.services)

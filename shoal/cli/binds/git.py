@@ -3,11 +3,14 @@
 import os
 import subprocess
 from collections.abc import Sequence
+from fnmatch import fnmatchcase
 from pathlib import Path
 from shutil import which
 
 from shoal.model.errors import FailedPrecondition
 
+ENV_FILES = (".env", ".env.*", "*.env")
+"""Names of files that usually have secrets, and are in no repository."""
 _NO_REPOSITORY = b"not a git repository"
 
 
@@ -20,9 +23,32 @@ def tracked_files(project: Path, path: Path) -> frozenset[str] | None:
     Returns:
         None if there is no repository or git is not installed.
     """
+    return _listed(project, path, "--recurse-submodules")
+
+
+def untracked_paths(project: Path, path: Path) -> list[Path] | None:
+    """Like `tracked_files`, but return the topmost paths that have no tracked file."""
+    names = _listed(project, path, "--others", "--directory")
+    return None if names is None else [path / name for name in sorted(names)]
+
+
+def is_tracked(project: Path, file: Path) -> bool:
+    """Whether the project's own repository has a file, or what its symlink points to."""
+    project, file = project.resolve(), file.resolve()
+    top = _work_tree(project)
+    return (
+        top is not None and top in file.parents and "" in (tracked_files(project, file) or ())
+    )
+
+
+def is_env_file(name: str) -> bool:
+    return any(fnmatchcase(name, pattern) for pattern in ENV_FILES)
+
+
+def _listed(project: Path, path: Path, *options: str) -> frozenset[str] | None:
     if (top := _deciding_work_tree(project, path)) is None:
         return None
-    done = _git(top, ["ls-files", "-z", "--recurse-submodules"], path)
+    done = _git(top, ["ls-files", "-z", *options], path)
     if _NO_REPOSITORY in done.stderr.lower():
         return None
     if done.returncode:

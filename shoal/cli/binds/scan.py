@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from shoal.cli.binds.edits import Comparison, Edits, settings_among
 from shoal.cli.binds.entries import Entry, Source, entry_of
-from shoal.cli.binds.git import has_history, tracked_files
+from shoal.cli.binds.git import has_history, is_env_file, tracked_files
 from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.relative_binds import leaves_project, real_source
 from shoal.model.apps.project_binds import (
@@ -48,6 +48,8 @@ class Scan(Struct, kw_only=True):
     """The contents of a bind mount's source. Directories precede their contents.
 
     Attributes:
+        is_review: untracked files are left out, because they may be production's. Without a
+            repository, a read-only bind still gets all but env files.
         git_files: the files that Git tracks; None without a repository.
         is_data_only: the app has written to the volume, and Git has never tracked a file here.
             Only `edits` are uploaded, since an empty file list would restart the service, or
@@ -62,6 +64,7 @@ class Scan(Struct, kw_only=True):
     root: BindRoot
     source: Source
     kind: PathKind
+    is_review: bool = False
     git_files: frozenset[str] | None = None
     is_data_only: bool = False
     tracked: list[Entry] = []
@@ -72,7 +75,9 @@ class Scan(Struct, kw_only=True):
     repositories: list[str] = []
 
 
-def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
+def scan_root(
+    project: Path, root: BindRoot, stop: threading.Event, *, is_review: bool = False
+) -> Scan:
     """List the files of a bind root. Setting `stop` leaves the result incomplete.
 
     Raises:
@@ -86,12 +91,14 @@ def scan_root(project: Path, root: BindRoot, stop: threading.Event) -> Scan:
             f" the Compose file, write {_as_source(project, source.path)} to copy those"
             " files, or an absolute path to mount a directory of the node"
         )
-    scan = Scan(root=root, source=source, kind=_kind(source), left_out=LeftOut())
+    scan = Scan(
+        root=root, source=source, kind=_kind(source), is_review=is_review, left_out=LeftOut()
+    )
     if scan.kind is not PathKind.MISSING:
         scan.git_files = tracked_files(project.resolve(), source.path)
     if root.is_written and not scan.git_files:
         scan.is_data_only = not has_history(project.resolve(), source.path)
-    if root.is_written and root.sent and scan.kind is not PathKind.MISSING:
+    if root.is_written and root.sent and scan.kind is not PathKind.MISSING and not is_review:
         git_files = scan.git_files or ()
         comparison = Comparison(source, root, git_files, keeps_tracked=scan.is_data_only)
         scan.edits = comparison.run(stop)
@@ -209,7 +216,7 @@ class _Walk:
             self._descend(Entry(name=name, mode=_PLACEHOLDER_DIRECTORY, is_placeholder=True))
             return
         may_be_tracked = name in self._files or self._is_tracked_directory(name)
-        if self._scan.root.is_written and not may_be_tracked:
+        if (self._scan.root.is_written and not may_be_tracked) or self._is_withheld(name):
             self._leave_out(name)
             return
         with self._source.reading(name):
@@ -222,6 +229,13 @@ class _Walk:
             self._scan.special.append(name)
         else:
             self._add(entry, is_tracked=name in self._files or not self._scan.root.volume)
+
+    def _is_withheld(self, name: str) -> bool:
+        if not (self._scan.is_review and name) or name in self._above_mounts:
+            return False
+        if self._scan.git_files is None and not self._scan.root.volume:
+            return is_env_file(posixpath.basename(name))
+        return name not in self._files and name not in self._above_files
 
     def _is_tracked_directory(self, name: str) -> bool:
         is_above = name in self._above_files or name in self._above_mounts

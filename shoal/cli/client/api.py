@@ -34,12 +34,14 @@ class Client:
     Attributes:
         url: the host's URL as the user gave it.
         socket: a local unix socket that connects to it.
+        headers: sent with each request.
     """
 
     def __init__(self, url: str, socket: str) -> None:
         self.url = url
         self.socket = socket
-        self._client = UnixClient(url, Path(socket), wait_seconds=0)
+        self.headers: dict[str, str] = {}
+        self._client = UnixClient(url, Path(socket), self.headers.items, wait_seconds=0)
 
     async def aclose(self) -> None:
         await self._client.aclose()

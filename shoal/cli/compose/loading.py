@@ -14,7 +14,7 @@ from shoal.cli.compose.untrusted_paths import PathGuard
 from shoal.common.compose.assembly import Assembler
 from shoal.common.compose.defaults import used_resources, with_defaults
 from shoal.common.compose.env_files import with_env_and_label_files
-from shoal.common.compose.file_reader import FileReader
+from shoal.common.compose.file_reader import FileReader, Files
 from shoal.common.compose.profiles import active_services
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.model.apps.settings import ProjectVariables
@@ -22,7 +22,7 @@ from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.errors import InvalidArgument
 
 
-def load_project(options: ProjectOptions, files: LocalFiles | None = None) -> Project:
+def load_project(options: ProjectOptions, files: Files | None = None) -> Project:
     """Read a project, also from `files` that were read before. This blocks while it reads.
 
     Raises:
@@ -99,6 +99,10 @@ def _resolve(
         files=files_for_manager(document, found.directory),
         warnings=tuple(dict.fromkeys((*reader.warnings, *unset))),
         environment=found.variables,
+        secret_files=tuple(
+            s["file"] for s in merged.get("secrets", {}).values() if "file" in s
+        ),
+        unset=frozenset(reader.interpolator.unset),
         inactive_services={
             name: service for name, service in services.items() if name not in active
         },

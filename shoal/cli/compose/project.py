@@ -47,6 +47,9 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
         inactive_services: those whose profiles are not active, by name; not in `document`.
         build_secrets: definitions of the secrets that builds use; managers never get them.
         private_files: patterns of files never sent to a build, regardless of `.dockerignore`.
+        secret_files: the files of all secrets, also of those that stored ones replace.
+        unset: the variables that had neither a value nor a default.
+        is_review: binds get no files that Git does not track.
         is_implied: there is no compose file, only a Dockerfile or a static site.
         written: the source files that managers store for the dashboard's editor.
         variables: what else managers need to interpolate those files again.
@@ -61,6 +64,9 @@ class Project(msgspec.Struct, frozen=True, kw_only=True):
     inactive_services: Mapping[str, Any] = {}
     build_secrets: Mapping[str, Any] = {}
     private_files: tuple[str, ...] = ()
+    secret_files: tuple[str, ...] = ()
+    unset: frozenset[str] = frozenset()
+    is_review: bool = False
     is_implied: bool = False
     written: WrittenProject | None = None
     variables: ProjectVariables = ProjectVariables()

@@ -6,6 +6,7 @@ shoal deploy --domain shop.example.com
 shoal deploy --dry-run
 shoal deploy --canary 10
 shoal deploy --preview
+shoal deploy --review pr-42 --review-domain review.example.com
 shoal git add shop git@git.example.com:acme/shop.git --domain shop.example.com
 shoal git add shop URL --review 'feature/*' --review-domain review.example.com
 shoal git add wiki URL --path wiki --refresh @weekly
@@ -38,12 +39,14 @@ shoal app stop
 shoal app start shop
 shoal app restart shop/web
 shoal app rm shop
+shoal app rm shop --review pr-42
 shoal rm
 shoal rm shop --volumes --yes
 shoal volume ls
 shoal volume rm shop/data
 shoal env set LOG_LEVEL=debug
 shoal env set SENTRY_DSN --service web
+shoal env set --review API_KEY=test
 shoal env import .env
 shoal env ls --reveal
 shoal env unset LOG_LEVEL
@@ -94,6 +97,7 @@ shoal access add alice --role viewer
 shoal access add bob --app shop blog
 shoal access ls
 shoal token create --app shop
+shoal token create --app shop --review
 shoal token ls
 shoal token rm shop-ci
 shoal dns connect example.com --provider cloudflare

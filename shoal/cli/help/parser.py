@@ -17,13 +17,15 @@ Groups = Mapping[str, Sequence[str]]
 _RELEASED_FIRST = {
     "shoal access add": {"--address"},
     "shoal access update": {"--address"},
-    "shoal deploy": {"--context", "--dry-run", "--no-cache"},
+    "shoal deploy": {"--context", "--dry-run", "--no-cache", "--remove-orphans"},
+    "shoal env ls": {"--reveal"},
     "shoal host": {"--labels", "--metrics-address", "--no-tlsverify"},
     "shoal logs": {"--all"},
     "shoal ps": {"--all"},
     "shoal sandbox up": {"--bare", "--managers"},
+    "shoal token create": {"--role"},
 }
-"""Options of 0.2 that keep an abbreviation, such as `--d`, which a newer one also matches."""
+"""Released options that keep an abbreviation, such as `--d`, which a newer one also matches."""
 
 
 class Parser(argparse.ArgumentParser):

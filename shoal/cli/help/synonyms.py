@@ -25,7 +25,6 @@ SYNONYMS = {
     "app abort": "abort",
     "app list": "ps",
     "app logs": "logs",
-    "app ls": "ps",
     "app promote": "promote",
     "app status": "status",
     "restart word": "app restart",

@@ -9,6 +9,7 @@ from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.report import report
+from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.stored_settings import stored_settings
 from shoal.cli.apps.targets import service_of
@@ -19,6 +20,7 @@ from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, V
 from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
 from shoal.model.errors import FailedPrecondition
+from shoal.model.git.reviews import SCOPE_SUFFIX, review_scope
 
 Action = Callable[[argparse.Namespace], int]
 
@@ -31,10 +33,14 @@ def add_group(parser: argparse.ArgumentParser) -> Subcommands:
 
 
 def add_command(
-    commands: Subcommands, name: str, meaning: str, action: Action
+    commands: Subcommands, name: str, meaning: str, action: Action, *, reviews: bool = True
 ) -> argparse.ArgumentParser:
     parser = commands.add_parser(name, help=meaning, description=f"{meaning.capitalize()}.")
-    parser.set_defaults(action=action)
+    parser.set_defaults(action=action, review=False)
+    if reviews:
+        parser.add_argument(
+            "--review", action="store_true", help="those of the app's review apps instead"
+        )
     add_app_argument(parser)
     add_connection_arguments(parser)
     return parser
@@ -51,15 +57,26 @@ def add_change_arguments(parser: argparse.ArgumentParser, service_help: str) -> 
     add_rollout_arguments(parser)
 
 
+async def settings_owner(client: Client, arguments: argparse.Namespace) -> str:
+    """Return the selected app, or with `--review` the name for its review apps."""
+    app = await selected_app(client, arguments)
+    if not arguments.review:
+        return app
+    await list_reviews(client, app)  # an older manager gets a clear message
+    return review_scope(app)
+
+
 async def send_change(
     change: VariablesChange | SecretsChange, client: Client, arguments: argparse.Namespace
 ) -> int:
     """Send a change, show its rollout, and return the exit status."""
-    app = await selected_app(client, arguments)
+    app = await settings_owner(client, arguments)
     await list_settings(client, app)  # an older manager gets a clear message
     change = replace(
         change,
-        services=tuple(service_of(app, text) for text in arguments.service),
+        services=tuple(
+            service_of(app.removesuffix(SCOPE_SUFFIX), text) for text in arguments.service
+        ),
         no_deploy=arguments.no_deploy,
         timeout=arguments.timeout,
         canary=arguments.canary,
@@ -83,8 +100,10 @@ async def list_settings(client: Client, app: str) -> SettingsList:
     return settings
 
 
-def services_text(setting: Setting) -> str:
+def services_text(setting: Setting, *, is_review: bool = False) -> str:
     """Return a table's cell for the services that a setting reaches."""
+    if is_review:
+        return ", ".join(("those that use it", *setting.named_services))
     state = "failed" if setting.failed else "pending"
     names = (
         f"{name} ({state})" if name in setting.pending else name for name in setting.services

@@ -7,7 +7,6 @@ from functools import partial
 
 import msgspec
 
-from shoal.cli.apps.app_selection import selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import say
 from shoal.cli.apps.rollout import add_rollout_arguments
@@ -21,6 +20,7 @@ from shoal.cli.settings.changes import (
     list_settings,
     send_change,
     services_text,
+    settings_owner,
 )
 from shoal.cli.settings.value_input import input_name, read_input, read_value
 from shoal.cli.tables import print_table
@@ -64,7 +64,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="- for standard input (default: .env)",
     )
     add_change_arguments(importing, _TO_SERVICE)
-    applying = add_command(commands, "apply", "roll out pending variables and secrets", _apply)
+    applying = add_command(
+        commands, "apply", "roll out pending variables and secrets", _apply, reviews=False
+    )
     applying.set_defaults(service=[], no_deploy=False)
     add_canary_arguments(applying)
     add_rollout_arguments(applying)
@@ -134,7 +136,7 @@ def _list(arguments: argparse.Namespace) -> int:
 
 
 async def _print_variables(client: Client, arguments: argparse.Namespace) -> int:
-    app, name = await selected_app(client, arguments), arguments.name
+    app, name = await settings_owner(client, arguments), arguments.name
     known = (await list_settings(client, app)).variables
     variables = [variable for variable in known if name in ("", variable.name)]
     if name and not variables:
@@ -148,7 +150,8 @@ async def _print_variables(client: Client, arguments: argparse.Namespace) -> int
     elif arguments.reveal and name:
         print(variables[0].value)
     elif not variables:
-        say(f"{app} has no stored variables. Add one with `shoal env set KEY=VALUE`.")
+        flag = " --review" * arguments.review
+        say(f"{app} has no stored variables. Add one with `shoal env set{flag} KEY=VALUE`.")
     else:
         now = SystemClock().now()
         print_table(
@@ -157,7 +160,7 @@ async def _print_variables(client: Client, arguments: argparse.Namespace) -> int
                 (
                     variable.name,
                     _HIDDEN if variable.value is None else variable.value,
-                    services_text(variable),
+                    services_text(variable, is_review=arguments.review),
                     ago(variable.updated_at, now),
                 )
                 for variable in variables

@@ -6,7 +6,6 @@ from functools import partial
 
 import msgspec
 
-from shoal.cli.apps.app_selection import selected_app
 from shoal.cli.apps.display import say
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
@@ -18,6 +17,7 @@ from shoal.cli.settings.changes import (
     list_settings,
     send_change,
     services_text,
+    settings_owner,
 )
 from shoal.cli.settings.value_input import read_input, read_value
 from shoal.cli.tables import print_table
@@ -72,14 +72,18 @@ def _list(arguments: argparse.Namespace) -> int:
 
 
 async def _print_secrets(client: Client, arguments: argparse.Namespace) -> int:
-    app = await selected_app(client, arguments)
+    app = await settings_owner(client, arguments)
     secrets, now = (await list_settings(client, app)).secrets, SystemClock().now()
     if arguments.json:
         print(msgspec.json.encode(secrets).decode())
     elif not secrets:
-        say(f"{app} has no stored secrets. Add one with `shoal secret set NAME`.")
+        flag = " --review" * arguments.review
+        say(f"{app} has no stored secrets. Add one with `shoal secret set{flag} NAME`.")
     else:
-        rows = ((one.name, services_text(one), ago(one.updated_at, now)) for one in secrets)
+        rows = (
+            (one.name, services_text(one, is_review=arguments.review), ago(one.updated_at, now))
+            for one in secrets
+        )
         print_table(("NAME", "SERVICES", "UPDATED"), rows)
         explain_failed(secrets)
     return 0

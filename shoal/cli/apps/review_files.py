@@ -1,0 +1,129 @@
+"""Keeps the files that Git does not track from a review app: they may be production's.
+
+So a review app from a laptop gets about what one from a new clone does. Blocking.
+"""
+
+import os
+import re
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from shoal.cli.binds.git import (
+    ENV_FILES,
+    is_env_file,
+    is_tracked,
+    tracked_files,
+    untracked_paths,
+)
+from shoal.cli.compose.project import Project
+from shoal.cli.compose.relative_binds import relative_binds, relative_devices
+from shoal.common.compose.dotenv import dotenv_templates
+from shoal.common.compose.file_reader import Files
+from shoal.model.apps.settings import configures_compose
+from shoal.model.errors import InvalidArgument
+from shoal.model.formats.wording import first_names
+
+_COMPOSE_SUFFIXES = (".yaml", ".yml", ".json")
+_NAMED = 10
+
+
+class TrackedFiles:
+    """A project's `Files`, in which an untracked env file passes on the review variables.
+
+    Attributes:
+        withheld: the env files whose values were not read.
+    """
+
+    def __init__(
+        self, files: Files, directory: Path, merged: Collection[Path], names: Collection[str]
+    ) -> None:
+        self._files = files
+        self._directory = directory
+        self._merged = merged
+        self._names = names
+        self.withheld: set[Path] = set()
+
+    def has(self, path: Path) -> bool:
+        return self._files.has(path) and not self._is_withheld(path)
+
+    def text(self, path: Path, name: str) -> str:
+        if not self._is_withheld(path):
+            return self._files.text(path, name)
+        listed: Collection[str] = ()
+        with suppress(InvalidArgument):  # a clone lacks it, and it may have another format
+            listed = dotenv_templates(self._files.text(path, name), name)
+        missing = [key for key in listed if not (key in self._names or configures_compose(key))]
+        if missing or not (listed or self._names):
+            raise InvalidArgument(
+                f"{name} is not in Git, so a review app gets its own variables instead. It"
+                f" lacks {first_names(missing, _NAMED) or 'them'}: {how_to_set(*missing[:1])}"
+            )
+        return "".join(f"{key}\n" for key in self._names)
+
+    def _is_withheld(self, path: Path) -> bool:
+        is_compose_file = path in self._merged or path.suffix in _COMPOSE_SUFFIXES
+        if not (is_compose_file or path in self.withheld or is_tracked(self._directory, path)):
+            self.withheld.add(path)
+        return path in self.withheld
+
+
+def how_to_set(variable: str = "KEY") -> str:
+    return f"run `shoal env set --review {variable}=VALUE`"
+
+
+def check_sent_files(project: Project) -> None:
+    """Refuse an untracked secret, config or bound file, which cannot start empty."""
+    document, directory = project.document, project.directory
+    for key, secret in document.get("secrets", {}).items():
+        if "file" in secret and not is_tracked(directory, directory / secret["file"]):
+            raise InvalidArgument(
+                f"secrets.{key}: {secret['file']} is not in Git, so a review app does not get"
+                f" it: run `shoal secret set --review {key}`"
+            )
+    for key, secret in project.build_secrets.items():
+        if "file" in secret and not is_tracked(directory, directory / secret["file"]):
+            raise InvalidArgument(
+                f"secrets.{key}: {secret['file']} is not in Git, so a review app's build does"
+                f" not get it: write `environment: KEY` instead, and {how_to_set()}"
+            )
+    configs = [
+        (one["file"], True) for one in document.get("configs", {}).values() if "file" in one
+    ]
+    has_repository = tracked_files(directory.resolve(), directory.resolve()) is not None
+    for source, is_read_only in (*configs, *_bound_paths(project)):
+        path = directory / source
+        is_safe = is_read_only and not has_repository and not is_env_file(path.name)
+        if path.is_file() and not (is_safe or is_tracked(directory, path)):
+            raise InvalidArgument(
+                f"{source} is not in Git, so a review app does not get it: add it to Git, or if"
+                " it is secret, make it a secret and run `shoal secret set --review NAME`"
+            )
+
+
+def private_patterns(project: Project, env_files: Collection[Path]) -> Iterator[str]:
+    """Yield the patterns that keep env files, secrets and bound data out of build contexts."""
+    directory, services = project.directory.resolve(), project.services.values()
+    named = (*env_files, *(directory / file for file in project.secret_files))
+    private = [path.resolve() for path in named if not is_tracked(directory, path)]
+    for source, is_read_only in _bound_paths(project):
+        path = (directory / source).resolve()
+        found = untracked_paths(directory, path)
+        private += [path] * (not is_read_only) if found is None else found
+    yield from (f"**/{pattern}" for pattern in ENV_FILES)
+    contexts = {service["build"]["context"] for service in services if "build" in service}
+    for context in (Path(text).resolve() for text in sorted(contexts) if os.path.isdir(text)):
+        tracked = sorted(tracked_files(directory, context) or ())
+        yield from (f"!{_literal(name)}" for name in tracked if is_env_file(Path(name).name))
+        inside = (path for path in private if context in path.parents)
+        yield from (_literal(str(path.relative_to(context))) for path in inside)
+
+
+def _bound_paths(project: Project) -> Iterator[tuple[str, bool]]:
+    """Yield the relative paths that services mount, and whether that is read-only."""
+    yield from ((bind.source, bind.read_only) for bind in relative_binds(project.document))
+    yield from ((device, False) for device in relative_devices(project.document))
+
+
+def _literal(path: str) -> str:
+    return re.sub(r"([*?\[\\!#])", r"\\\1", path)
