@@ -36,6 +36,7 @@ from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.reviews import ReviewApp, review_app_name
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.ids import IdSource
+from shoal.model.rollouts import AppRollout
 
 AT_ONCE = 2
 FIRST_RETRY, LONGEST_RETRY = timedelta(seconds=15), timedelta(minutes=15)
@@ -204,7 +205,9 @@ def _due(view: View, source: GitSource, branch: GitBranch, now: datetime) -> dat
 
 
 def _starts(view: View, due: list[GitBranch], now: datetime, ids: IdSource) -> Iterator[Group]:
-    busy = sum(branch.state == BranchState.DEPLOYING for branch in view.all_keyed(GitBranch))
+    held = {rollout.app for rollout in view.all_keyed(AppRollout) if rollout.is_held}
+    branches = (branch for branch in view.all_keyed(GitBranch) if branch.app not in held)
+    busy = sum(branch.state == BranchState.DEPLOYING for branch in branches)
     due.sort(key=lambda branch: (branch.is_review, branch.updated_at))
     for branch in due[: max(0, AT_ONCE - busy)]:
         attempt = branch

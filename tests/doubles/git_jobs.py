@@ -47,7 +47,7 @@ def person(name: str, role: str, *apps: str) -> Caller:
 
 
 class GitServer:
-    """Runs git jobs. A commit is a deploy request, which its job sends with its token's rights.
+    """Runs git jobs. A commit gives a deploy request, which is sent with the token's rights.
 
     Attributes:
         failure: the result of every job, if set.
@@ -62,12 +62,12 @@ class GitServer:
         self.build_seconds, self.list_seconds = 5.0, 0.2
         self.jobs: list[GitJob] = []
         self.building = 0
-        self._commits: dict[str, Mapping[str, Any]] = {}
+        self._commits: dict[str, Callable[[], Mapping[str, Any]]] = {}
         self._manager, self._api, self._group = manager, api, group
         self._leading: asyncio.Task[None] | None = None
         manager.backend.run_git_job = self.run
 
-    def push(self, request: Mapping[str, Any], branch: str = "main") -> str:
+    def push(self, request: Callable[[], Mapping[str, Any]], branch: str = "main") -> str:
         commit = hashlib.sha1(str(len(self._commits)).encode()).hexdigest()
         self.heads[branch], self._commits[commit] = commit, request
         return commit
@@ -124,7 +124,7 @@ class GitServer:
         app = review_app_name(work.app, work.review) if work.review else work.app
         assert user.apps == (app,)
         body = {
-            **self._commits[work.commit],
+            **self._commits[work.commit](),
             "RequestID": work.request_id,
             "Commit": {"ID": work.commit},
         }

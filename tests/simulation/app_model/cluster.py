@@ -8,18 +8,24 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.control.secrets_and_configs import secret_bytes
+from manager.gateway.listener import limit_writes
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
+from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.config import HostConfig
 from shoal.common.random_values import SeededIds
 from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.canary.records import Canary
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
+from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
+from tests.doubles.git_jobs import GitServer
 from tests.doubles.probes import probe_by_image
 from tests.simulation.app_model.connections import connect, serving_agent
 from tests.simulation.app_model.specs import CRASH, ERRORS, SILENT, Spec
@@ -27,7 +33,7 @@ from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.control_loop import ROWS
 from tests.unit.manager.api.manager_api import Manager, running_manager
 from tests.unit.manager.apps.app_cluster import APP, AppCluster
-from tests.unit.manager.apps.canary_cluster import CanaryCluster, turn_on_ingress
+from tests.unit.manager.apps.canary_cluster import CanaryCluster, report_abilities
 
 
 class Cluster(AppCluster):
@@ -39,6 +45,8 @@ class Cluster(AppCluster):
         self.api = Client("the manager", lambda: asyncio.sleep(0, connect(api)))
         self.canaries = CanaryCluster(self, group)
         self.canaries.is_bad = self._candidate_has_errors
+        self.git = GitServer(manager, self.api, group)
+        self.git.build_seconds = 2
         self._ids = SeededIds(9)
         self._control_loop: asyncio.Task[None] | None = None
         manager.operations.certificates.statuses = list  # no issuer runs, so await none
@@ -48,6 +56,7 @@ class Cluster(AppCluster):
     async def change_leader(self, gap: float = 0) -> None:
         """Replace all that a leader runs, after `gap` seconds without one."""
         self.canaries.resign()
+        self.git.resign()
         if self._control_loop is not None:
             self._control_loop.cancel()
         await asyncio.sleep(gap)
@@ -55,6 +64,7 @@ class Cluster(AppCluster):
         loop = ControlLoop(ROWS, self.memory, commit, self.manager.clock, self._ids)
         self._control_loop = self.group.create_task(loop.run())
         self.canaries.elect()
+        self.git.elect()
 
     def described(self, spec: ServiceSpec) -> Spec:
         """Return a spec in the model's terms."""
@@ -106,14 +116,16 @@ async def running_cluster() -> AsyncIterator[Cluster]:
     """Run a cluster with the ingress on. Only a cancellation ends it."""
     async with (
         running_manager(clock=VirtualClock()) as manager,
-        EngineServer(manager.router()) as server,
+        EngineServer(manager.router(), identify=forwarded_caller) as server,
         asyncio.TaskGroup() as group,
     ):
         cluster = Cluster(manager, group, await server.protocol_factory())
         stop_listening = manager.memory.listen(cluster.on_events)
         await cluster.report_sharing()
         await cluster.change_leader()
-        await turn_on_ingress(manager)
+        limit_writes(manager.backend, HostConfig())
+        await report_abilities(manager, OWN_CAPABILITIES)
+        await manager.operations.ingress.turn_on(IngressSpec())
         group.create_task(cluster.canaries.visit())
         await asyncio.sleep(5)
         try:

@@ -3,7 +3,11 @@
 import asyncio
 from operator import methodcaller
 
+from manager.git.status import LIVE
 from manager.view import is_stopped
+from shoal.model.access.records import AppUser
+from shoal.model.api.git_sources import BranchState
+from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState, UpdateState
 from tests.simulation.app_model.cluster import Cluster
@@ -39,10 +43,14 @@ async def wait_for_rest(cluster: Cluster) -> None:
 
 def _is_busy(cluster: Cluster) -> bool:
     view = cluster.memory
-    return any(r.is_running and not r.is_held for r in view.all_keyed(AppRollout)) or any(
-        service.update_status.state in (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
-        for service in map(cluster.service, SERVICES)
-        if service.update_status and not is_stopped(view, service)
+    return (
+        bool(cluster.git.building)
+        or any(r.is_running and not r.is_held for r in view.all_keyed(AppRollout))
+        or any(
+            service.update_status.state in (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
+            for service in map(cluster.service, SERVICES)
+            if service.update_status and not is_stopped(view, service)
+        )
     )
 
 
@@ -52,6 +60,7 @@ async def compare_at_rest(owner: Owner) -> None:
         _compare_tasks(owner, name)
     state = (await owner.get(f"{APP_PATH}/rollout"))["State"]
     model.observe("the stored verdict", state, lambda app: "held" if app.steps else app.verdict)
+    _compare_commit(owner, state)
     history = await owner.get(f"{APP_PATH}/history")
     kept = set(map(release_of, history))
     model.observe("the lost releases", set(), lambda app: set(app.worked) - kept)
@@ -69,6 +78,22 @@ async def compare_at_rest(owner: Owner) -> None:
         raise Difference("the history does not show that the app is partly updated")
 
 
+def _compare_commit(owner: Owner, verdict: str) -> None:
+    """A commit waits or has the result of its rollout, and no token outlives that."""
+    view = owner.cluster.memory
+    if (branch := view.keyed(GitBranch, "shop")) is None:
+        return
+    is_waiting = branch.state == BranchState.QUEUED
+    owner.model.observe("whether a commit waits", is_waiting, lambda app: bool(app.pushed))
+    rollout = view.keyed(AppRollout, "shop")
+    if rollout.caller.name == "git:shop" and not is_waiting:
+        found = "succeeded" if branch.state in LIVE else branch.state
+        if found != verdict:
+            raise Difference(f"the commit is {branch.state}, but its rollout has {verdict}")
+    if view.all_keyed(AppUser) and not rollout.is_running:
+        raise Difference("a token is left")
+
+
 def compare_exit_status(owner: Owner) -> None:
     """A client that has followed its rollout to the end gets the stored verdict."""
     if not owner.client.done():
@@ -76,6 +101,7 @@ def compare_exit_status(owner: Owner) -> None:
     verdict = owner.output[-1].get("Verdict") if owner.output else None
     if (
         verdict
+        and owner.cluster.memory.keyed(AppRollout, "shop").caller.name != "git:shop"
         and any(event.get("IsStored") for event in owner.output)
         and not verdict.get("IsHeld")
     ):

@@ -63,6 +63,8 @@ class Commands(RuleBasedStateMachine):
         canary=_CANARIES,
     )
     bad_deploy = _command("deploy", web=(CRASH, ERRORS), worker=_IMAGES, canary=(None, "skip"))
+    good_push = _command("push", web=["good"], worker=("good", None))
+    any_push = _command("push", web=(None, *_IMAGES, ERRORS), worker=(None, *_IMAGES))
     edit = _command("edit", service=SERVICES, image=_IMAGES, canary=_CANARIES)
     rollback = _command("rollback")
     another_rollback = _command("rollback")
@@ -87,8 +89,9 @@ class Commands(RuleBasedStateMachine):
     @rule(crashes=booleans())
     def silent_deploy(self, crashes: bool) -> None:
         """An unchecked release counts as working, so let nothing prevent the check."""
-        stored = self._history.owner.model.states[0].stored
-        if not (self.is_filler(SILENT, crashes) or any(CRASH in v for v in stored.values())):
+        states = self._history.owner.model.states
+        may_fail = any(CRASH in value for value in states[0].stored.values())
+        if not (self.is_filler(SILENT, crashes) or may_fail or any(s.pushed for s in states)):
             self.run("deploy", {"web": SILENT, "worker": "good", "canary": "skip", "leaves": 1})
             if crashes:
                 self.run("deploy", {"web": CRASH, "canary": "skip"})

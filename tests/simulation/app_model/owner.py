@@ -14,6 +14,7 @@ from shoal.cli.compose.loading import load_project
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.apps import DeployRequest
+from tests.doubles.git_jobs import URL
 from tests.simulation.app_model.cluster import Cluster, short_image
 from tests.simulation.app_model.possibilities import Difference, Possibilities
 from tests.simulation.app_model.rules import App
@@ -62,17 +63,29 @@ class Owner:
 
     async def create_app(self) -> None:
         await self._send("secrets", {"Set": {"key": _FIRST.key.encode()}})
-        await self._send("deploy", await self._project(0))
+        await self._send("deploy", self._project(0, self._images))
         await self.client
 
     async def deploy(self, web="", worker="", replicas=0, canary="auto") -> None:
         """Change the Compose file's images that are given, and deploy it."""
         self._images |= {s: self._new(k) for s, k in (("worker", worker), ("web", web)) if k}
-        body = await self._project(replicas) | {"Canary": CANARIES[canary]}
+        body = self._project(replicas, self._images) | {"Canary": CANARIES[canary]}
         body["Timeout"] = 10 if web == SILENT else 0
         await self._send("deploy", body, App.deploy, self._images, replicas, canary)
         if web == SILENT:
             self._images["web"] = self._new("good")
+
+    async def push(self, web="", worker="") -> None:
+        """Commit the changed Compose file, and have the cluster poll its repository."""
+        self._images |= {s: self._new(k) for s, k in (("worker", worker), ("web", web)) if k}
+        images = dict(self._images)
+        self.cluster.git.push(lambda: self._project(0, images) | {"Confirmed": None})
+        body = msgspec.json.encode({"URL": URL})
+        await self.cluster.api.fetch_json(
+            Request("PUT", f"{APP_PATH}/git", [JSON_CONTENT], body)
+        )
+        self.model.let_time_pass()
+        self.model.apply(lambda app: app.push(tuple(images.values())))
 
     async def edit(self, service, image, canary="auto") -> None:
         source, image = await self.get(f"{APP_PATH}/source"), self._new(image)
@@ -174,10 +187,10 @@ class Owner:
     def _new(self, kind: str) -> str:
         return f"{kind}-{next(self._numbers)}"
 
-    async def _project(self, replicas: int) -> dict:
+    def _project(self, replicas: int, images: dict[str, str]) -> dict:
         value = self.model.states[0].stored["DB"]
         text = _deploy_request(self.shape, replicas, has_value=bool(value))
-        for service, image in self._images.items():
+        for service, image in images.items():
             text = text.replace(f"image-of-{service}", image)
         return json.loads(text.replace("value-of-db", value))
 

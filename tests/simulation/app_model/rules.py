@@ -3,7 +3,7 @@
 This module, `state` and `specs` are the oracle, and import no product code.
 """
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from tests.simulation.app_model.specs import CRASH, REACHES, SERVICES, Spec
 from tests.simulation.app_model.state import HOLDS, UNWRITTEN, Release, State
@@ -39,6 +39,20 @@ class App(State):
             self._want(specs)
         elif self.is_achieved or self.maybe():  # or an earlier deploy ends last
             self.attempt = "refused"
+
+    def push(self, release: Release) -> None:
+        self.pushed, self.from_git = release, ()
+
+    def events(self) -> Iterator[tuple]:
+        """The newest commit is deployed once, but waits for a start and for a hold's end."""
+        yield from super().events()
+        if self.pushed and not self.stopped and self.canary not in HOLDS:
+            yield (App._deploy_commit,)
+
+    def _deploy_commit(self) -> None:
+        release, self.pushed = self.pushed, ()
+        self.deploy(dict(zip(SERVICES, release, strict=True)), 0, "auto")
+        self.from_git = release
 
     def edit(self, service: str, image: str, canary: str) -> None:
         specs = {
@@ -212,6 +226,7 @@ class App(State):
 
     def stop(self, service: str) -> None:
         if service not in self.stopped and self.steps:
+            self.pushed = self.pushed or self.from_git
             self._end("failed")
         self.stopped |= {service}
 

@@ -63,6 +63,9 @@ class State:
         self.stays_failed = False  # even if `docker service rollback` brings it back
         self.attempt = ""  # a `refused` deploy, or a failure that a rollback has `answered`
 
+        self.pushed: Release = ()  # the newest commit, until its deploy begins
+        self.from_git: Release = ()  # and then until its rollout ends
+
         self.steps: dict[str, Step] = {}
         self.target: Release = ()  # of the rollout
         self.command = self.canary = ""
@@ -210,6 +213,8 @@ class State:
         if is_repeated and canary == self.canary and self.maybe():
             return True  # it follows the running rollout
         self._cut_short()
+        if self.from_git and not (command in ("settings", "deploy") and self.maybe()):
+            self.from_git = ()
         self.steps = {service: Step(spec) for service, spec in specs.items()}
         self.target = tuple(spec.image for spec in (self.specs | specs).values())
         self.judges_release = command != "settings" or (self.judges_release and self.maybe())
@@ -374,6 +379,7 @@ class State:
         self.steps, self.target, self.verdict, self.retried = {}, (), verdict, frozenset()
         self.command = self.canary = ""
         self.has_failure = self.judges_release = False
+        self.from_git = ()
 
     def _succeed(self) -> None:
         for service, step in self.steps.items():

@@ -41,7 +41,7 @@ class GitCluster:
         self.canaries.elect()
 
     def push(self, web: Any, branch: str = "main", **others: Any) -> str:
-        return self.git.push({"Document": project(web=web, **others)}, branch)
+        return self.git.push(lambda: {"Document": project(web=web, **others)}, branch)
 
     async def send(
         self, method: str, path: str, body: Any = None, caller: Caller = SHOAL

@@ -207,17 +207,17 @@ async def test_refresh_pulls_on_schedule_also_after_a_scale(cluster: GitCluster)
 async def test_risks_wait_for_a_sync_that_confirms_them(cluster: GitCluster) -> None:
     await cluster.shop.deploy(project(web="old"), origin=ProjectOrigin(directory="/other"))
     risky = {"Document": project(web="v2"), "Origin": {"Directory": "/shop"}}
-    first = cluster.git.push(risky)
+    first = cluster.git.push(risky.copy)
     await cluster.add()
     (risk,) = (await cluster.result()).risks
     assert (await cluster.problems())[0].actions[1].command == "shoal git sync shop --yes"
     await cluster.sync(Confirmed=["something else"])
     assert (await cluster.result()).state == "unconfirmed"
-    cluster.git.push(risky)
+    cluster.git.push(risky.copy)
     with pytest.raises(ClusterError, match="newest commit"):
         await cluster.sync(Confirmed=[risk.message], Commit=first)
     await asyncio.sleep(30)
-    cluster.git.push(risky)
+    cluster.git.push(risky.copy)
     await cluster.sync(Confirmed=[risk.message])
     assert (await cluster.result()).state == "unconfirmed"
     await cluster.sync(Confirmed=[risk.message])
