@@ -20,6 +20,7 @@ from manager.git.requests import SourceRequests
 from manager.git.status import branch_status, existing_source, find_branch, source_status
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
+from manager.view import manager_contacts
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
@@ -36,6 +37,7 @@ from shoal.model.api.git_sources import (
 from shoal.model.capabilities import Capability
 from shoal.model.errors import NotFound, Unavailable
 from shoal.model.git.sources import WEBHOOK_PATH, GitBranch, GitSource
+from shoal.model.ids import NodeID
 
 _log = structlog.get_logger(__name__)
 
@@ -136,7 +138,8 @@ class GitHandlers:
             is_over = status.state not in _RUNNING
             log = sources.log_of(branch) if sources is not None else None
             if log is None and attempt != branch.attempt and (is_over or not follows):
-                log = Log(stored_lines(self._view, self._backend.operations.sealer, branch.app))
+                sealer, own = self._backend.operations.sealer, branch.attempt * follows
+                log = Log(stored_lines(self._view, sealer, branch.app, own))
             restarts = False
             if log is not None and log is not shown:
                 shown, attempt, count, restarts = log, branch.attempt, 0, count > 0
@@ -187,15 +190,18 @@ class GitHandlers:
         sources = self._sources()
         poll = sources.last_poll(source) if sources is not None else None
         status = source_status(self._view, source, poll, self._backend.clock.now())
+        if error := self._backend.access.listener.error:
+            notice = f"Deploys and the webhook need the user API port, but {error}."
+            status = replace(status, notices=(*status.notices, notice))
         return (
             status if caller_is_limited() else replace(status, webhook_url=self._hook(source))
         )
 
     def _hook(self, source: GitSource) -> str:
-        """The key is in the query, which no log of Shoal has."""
+        """It is the same under every leader. The key is in the query, which is not logged."""
         settings = self._backend.access.settings
         is_served = settings.get().dashboard and proxy_service(self._view)
-        address = min(settings.addresses(prefer_public=True)[:1], default="localhost")
+        address = manager_contacts(self._view, NodeID(""), prefer_public=True)[0]
         domain = dashboard_domain(self._view) if is_served else ""
         key = credentials_of(self._backend.operations.sealer, source).webhook
         path = WEBHOOK_PATH.format(app=source.app)

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
-from shlex import join
 
 from msgspec.structs import replace
 
@@ -10,6 +9,7 @@ from manager.apps.records.git_deploys import is_removed
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.view import View, awaits_take_over
+from shoal.model.api.git_sources import BranchState
 from shoal.model.api.problems import (
     OF_GIT,
     PARTLY_UPDATED,
@@ -29,7 +29,7 @@ def with_git_problems(view: View, facts: Facts, others: Sequence[Problem]) -> li
     problems = [*others, *_of_sources(view, facts)]
     for branch in view.all_keyed(GitBranch):
         caused = [problem for problem in problems if _is_caused(view, branch, problem)]
-        if branch.failures and not is_removed(view, branch):
+        if _has_problem(view, branch):
             problems.append(_merged(_of_commit(view, branch, facts), caused))
         elif branch.ended is None:  # the attempt is about to fail
             caused = [one for one in caused if one.kind is ProblemKind.ROLLED_BACK]
@@ -62,29 +62,35 @@ def _of_sources(view: View, facts: Facts) -> Iterator[Problem]:
                 Action(
                     label="See the source", command=f"shoal git ls {app}", link=f"/stacks/{app}"
                 ),
-                Action(label="Poll now", command=join(("shoal", "git", "sync", app))),
+                Action(label="Poll now", command=f"shoal git sync {app}"),
             ),
         )
 
 
+def _has_problem(view: View, branch: GitBranch) -> bool:
+    """While the server fails, that is the cause of a commit's retries too."""
+    source = view.keyed(GitSource, branch.source)
+    is_covered = branch.state == BranchState.RETRYING and source and source.failing_since
+    return branch.failures > 0 and not (is_covered or is_removed(view, branch))
+
+
 def _of_commit(view: View, branch: GitBranch, facts: Facts) -> Problem:
     what = f"commit {branch.commit.id[:7]} of {branch.branch}"
-    what = f"the refresh of {what}" if branch.is_refresh else what
-    title, kind = (
-        f"{capitalized(what)} has failed to deploy to {branch.app}",
-        ProblemKind.ROLLED_BACK,
+    what = capitalized(f"the refresh of {what}" if branch.is_refresh else what)
+    title, is_final = (
+        f"{what} has failed to deploy to {branch.app}",
+        branch.state == BranchState.FAILED,
     )
-    reason = sentences(capitalized(branch.message))
+    reason = sentences(capitalized(branch.message), "" if is_final else "Shoal tries again")
     again = Action(label="Push a correction, or try again", command=branch.command("sync"))
     if branch.risks:
-        title = f"{capitalized(what)} waits for a confirmation before it changes {branch.app}"
+        title = f"{what} waits for a confirmation before it changes {branch.app}"
         reason = sentences(*(capitalized(risk.message) for risk in branch.risks))
         again = Action(label="Accept that, and deploy", command=branch.command("sync", "--yes"))
-        kind = ProblemKind.ROLLOUT_STUCK
     page = f"/stacks/{branch.source}"
     return Problem(
         id=f"{OF_GIT}{branch.app}/{branch.commit.id[:12]}",
-        kind=kind,
+        kind=ProblemKind.ROLLED_BACK if is_final else ProblemKind.ROLLOUT_STUCK,
         severity=Severity.WARNING,
         title=title,
         reason=reason,

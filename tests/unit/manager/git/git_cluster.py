@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import msgspec
+from aiohttp import web
 
 from manager.gateway.listener import limit_writes
 from manager.monitoring.problem_watch import ProblemWatch
@@ -25,7 +26,9 @@ from tests.unit.manager.apps.canary_cluster import CanaryCluster, report_abiliti
 
 
 class GitCluster:
-    def __init__(self, shop: AppCluster, api: Client, group: asyncio.TaskGroup) -> None:
+    def __init__(self, shop: AppCluster, server: web.Server, group: asyncio.TaskGroup) -> None:
+        self.connect = lambda: asyncio.sleep(0, connect(server))
+        api = Client("the manager", self.connect)
         self.shop, self.api, self.group = shop, api, group
         self.manager, self.memory = shop.manager, shop.memory
         self.git = GitServer(shop.manager, api, group)
@@ -85,7 +88,8 @@ class GitCluster:
                 self.manager.operations, self.manager.agents, self.manager.clock
             )
             found = await watch.look()
-        return [p for p in found if p.services or p.id.startswith("git/")]
+        shown = (p for p in found if p.services or p.id.startswith("git/"))
+        return [problem for problem in shown if problem.kind != "route"]
 
     @property
     def tokens(self) -> list[str]:
@@ -105,9 +109,7 @@ def with_git(test: Callable[..., Awaitable[None]], *given: Any) -> Callable[[], 
             EngineServer(manager.router(), identify=forwarded_caller) as server,
             asyncio.TaskGroup() as group,
         ):
-            accept = await server.protocol_factory()
-            api = Client("the manager", lambda: asyncio.sleep(0, connect(accept)))
-            cluster = GitCluster(shop, api, group)
+            cluster = GitCluster(shop, await server.protocol_factory(), group)
             cluster.push("v1")
             cluster.elect()
             await test(cluster, *given)

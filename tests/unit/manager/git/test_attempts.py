@@ -7,6 +7,7 @@ import pytest
 from manager.apps.status.history import history
 from manager.backup.restore import pauses
 from manager.backup.take_over import paused_work
+from manager.control.wait_until import wait_until
 from manager.view import is_stopped
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.records import ProjectOrigin
@@ -20,6 +21,8 @@ from shoal.model.rollouts import AppRollout
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore
 from tests.doubles.git_jobs import person
+from tests.simulation.outside import UnreachableAgents
+from tests.unit.manager.api.manager_api import MANAGER2
 from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.apps.canary_cluster import web
 from tests.unit.manager.git.git_cluster import GitCluster, with_git
@@ -380,3 +383,43 @@ async def test_source_waits_for_the_take_over(cluster: GitCluster) -> None:
     await cluster.manager.write(Delete(cluster.memory.find(identity)))
     await asyncio.sleep(30)
     assert cluster.shop.images() == {"web": "v2"}
+
+
+@with_git
+async def test_other_manager_asks_the_leader_or_else_the_store(cluster: GitCluster) -> None:
+    backend, agents = cluster.manager.backend, cluster.manager.agents
+    backend.leader, to_agents = (lambda: MANAGER2), agents.connect
+    agents.connect = lambda node: cluster.connect() if node == MANAGER2 else to_agents(node)
+    assert (await cluster.add()).polled
+    assert (await cluster.log("follow=1"))[-1].status.state == "deployed"
+    cluster.resign()
+    agents.connect = UnreachableAgents().connect
+    status = await cluster.status()
+    assert (status.polled, status.head.state) == (None, "deployed")
+    assert (await cluster.log())[-1].lines[-1] == "Deployed shop version 1"
+
+
+@with_git
+async def test_rolled_back_canary_makes_one_problem_at_any_time(cluster: GitCluster) -> None:
+    await cluster.manager.operations.ingress.turn_on(IngressSpec())
+    visitors = cluster.group.create_task(cluster.canaries.visit())
+    cluster.push(web("v1"))
+    await deployed(cluster)
+    commit, seen = cluster.push(web("bad")), set()
+    for _ in range(200):
+        await asyncio.sleep(1)
+        seen |= {problem.id for problem in await cluster.problems()}
+    visitors.cancel()
+    assert seen == {f"git/shop/{commit[:12]}"}
+    assert "canary of shop_web was rolled back" in (await cluster.problems())[0].reason
+
+
+@with_git
+async def test_rollback_during_the_build_of_a_refresh_stays(cluster: GitCluster) -> None:
+    await deployed(cluster, Refresh="@hourly")
+    cluster.push("v2")
+    await cluster.result()
+    assert await wait_until(cluster.memory, lambda: bool(cluster.tokens), 3600)
+    await cluster.shop.rollback()
+    assert (await cluster.result()).state == "rolled back"
+    assert cluster.shop.images() == {"web": "v1"}
