@@ -4,16 +4,22 @@ from functools import partial
 
 from manager.agents import agent_http
 from manager.apps.rollout.controller import Rollouts
-from manager.controller_runner import Context, Reconcile
+from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.replicas import may_sleep
 from manager.view import View
 from manager.wiring import ManagerParts
+from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import AppUser
+from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Event
-from shoal.model.git.sources import TOKEN_PREFIX, GitSource
+from shoal.model.git.reviews import ReviewApp, ReviewSettings
+from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout
+from shoal.model.take_over import PendingTakeOver
+from shoal.model.volume_backups import AppRestore
 
 
 def has_autoscaling(view: View) -> bool:
@@ -90,3 +96,30 @@ def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
     return Rollouts(
         m.operations, m.clock, c, partial(agent_http.get, m.env.agents)
     ).reconcile_for_old_leader
+
+
+OF_GIT: tuple[Controller[ManagerParts], ...] = (
+    Controller(
+        "git sources",
+        Scope.LEADER,
+        git_sources,
+        woken_by=(
+            *(GitSource, GitBranch, ReviewApp, ReviewSettings, AppUser, PendingTakeOver),
+            *(AppRollout, AppRestore, Service, ServiceStop),
+        ),
+        batch_seconds=0.02,
+        retry=Backoff(first=0.2, cap=5.0),
+        needed_if=has_git_work,
+        imports=("manager.git.controller",),
+    ),
+    Controller(
+        "review apps",
+        Scope.LEADER,
+        review_removal,
+        woken_by=(ReviewApp, PendingTakeOver),
+        retry=Backoff(first=0.5, cap=10.0),
+        needed_if=lambda view: bool(view.all_keyed(ReviewApp)),
+        imports=("manager.reviews.removal",),
+    ),
+)
+"""The rows of git sources and review apps."""

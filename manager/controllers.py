@@ -44,15 +44,12 @@ from manager.store.encryption import Sealer
 from manager.view import View, has_mesh
 from manager.wiring import Host, ManagerParts
 from shoal.common.aio.backoff import Backoff
-from shoal.model.access.records import AppUser, DashboardDomain
+from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.app_definitions import DefinitionBackup
-from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.backup import BackupSchedule
 from shoal.model.canary.records import Canary
-from shoal.model.git.reviews import ReviewApp, ReviewSettings
-from shoal.model.git.sources import GitBranch, GitSource
 from shoal.model.image_backups import ImageBackup
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
@@ -208,28 +205,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Cluster, Node),
     ),
     Controller("rollouts", Scope.LEADER, app_controllers.rollouts, woken_by=(AppRollout,)),
-    Controller(
-        "git sources",
-        Scope.LEADER,
-        app_controllers.git_sources,
-        woken_by=(
-            *(GitSource, GitBranch, ReviewApp, ReviewSettings, AppUser, PendingTakeOver),
-            *(AppRollout, AppRestore, Service, ServiceStop),
-        ),
-        batch_seconds=0.02,
-        retry=Backoff(first=0.2, cap=5.0),
-        needed_if=app_controllers.has_git_work,
-        imports=("manager.git.controller",),
-    ),
-    Controller(
-        "review apps",
-        Scope.LEADER,
-        app_controllers.review_removal,
-        woken_by=(ReviewApp, PendingTakeOver),
-        retry=Backoff(first=0.5, cap=10.0),
-        needed_if=lambda view: bool(view.all_keyed(ReviewApp)),
-        imports=("manager.reviews.removal",),
-    ),
+    *app_controllers.OF_GIT,
     Controller(
         "rolling reboot",
         Scope.LEADER,

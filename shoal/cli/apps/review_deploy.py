@@ -13,6 +13,7 @@ from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.apps.review_files import (
     TrackedFiles,
     check_sent_files,
+    files_of_a_clone,
     how_to_set,
     private_patterns,
 )
@@ -85,6 +86,8 @@ class ReviewDeploy:
         environment = {k: v for k, v in local.items() if configures_compose(k) or k == "HOME"}
         environment[_URL_VARIABLE] = f"https://{plan.app}.{plan.domain}" if plan.domain else ""
         options = replace(self._folder.options, name=plan.app, environment=environment)
+        if not options.files:
+            options = replace(options, files=files_of_a_clone(self._folder.found, say))
         try:
             project = ProjectFolder(options, self._files).load_with(self._settings)
         except InvalidArgument as error:

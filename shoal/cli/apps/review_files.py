@@ -5,7 +5,7 @@ So a review app from a laptop gets about what one from a new clone does. Blockin
 
 import os
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,6 +16,7 @@ from shoal.cli.binds.git import (
     tracked_files,
     untracked_paths,
 )
+from shoal.cli.compose.discovery import Discovered
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import relative_binds, relative_devices
 from shoal.common.compose.dotenv import dotenv_templates
@@ -70,6 +71,17 @@ class TrackedFiles:
 
 def how_to_set(variable: str = "KEY") -> str:
     return f"run `shoal env set --review {variable}=VALUE`"
+
+
+def files_of_a_clone(found: Discovered, warn: Callable[[str], None]) -> list[str]:
+    """Return the Compose files without untracked overrides of tracked ones."""
+    tracked = [file for file in found.files if is_tracked(found.directory, file)]
+    if tracked[:1] != list(found.files[:1]):
+        return list(map(str, found.files))
+    for file in found.files:
+        if file not in tracked:
+            warn(f"{file.name} is not in Git, so a review app gets it only with -f.")
+    return list(map(str, tracked))
 
 
 def check_sent_files(project: Project) -> None:

@@ -268,6 +268,10 @@ async def test_untracked_files_are_replaced_or_refused(reviews: Reviews):
         assert container_of(reviews.spec()).env == ("KEY=test",)
     await reviews.deploy(compose, files={"app.env": "A=b"}, tracked=["app.env"])
     assert container_of(reviews.spec()).env == ("A=b",)
+    await reviews.deploy(
+        PLAIN, files={"compose.override.yaml": "services: {web: {environment: [A=live]}}"}
+    )
+    assert not container_of(reviews.spec()).env
     secret = "services: {web: {image: 'web:1', secrets: [k]}}\nsecrets: {k: {file: k.txt}}"
     for present in ({"k.txt": "live"}, {}):
         with pytest.raises(InvalidArgument, match="shoal secret set --review k"):

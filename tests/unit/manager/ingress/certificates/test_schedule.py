@@ -12,6 +12,7 @@ from manager.ingress.certificates.schedule import plan
 from manager.ingress.certificates.status import statuses
 from manager.store.tables import Tables
 from shoal.model.changes import Delete, Update
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
 from shoal.model.objects import EPOCH, StoredObject
@@ -36,9 +37,9 @@ def certificate(source: Source, name: str = NAME, days: int = 90) -> Certificate
     )
 
 
-def inventory(*objects: StoredObject, directory: str = DIRECTORY) -> Inventory:
+def inventory(*objects: StoredObject, directory: str = DIRECTORY, **more: str) -> Inventory:
     tables = Tables()
-    for stored in (*ingress_on(acme_directory=directory), *objects):
+    for stored in (*ingress_on(acme_directory=directory, **more), *objects):
         tables.put(stored)
     return Inventory(tables)
 
@@ -91,6 +92,14 @@ def test_a_wildcard_covers_one_label() -> None:
     services = map(routed, (NAME, f"a.{NAME}", "example.com"))
     state = inventory(*services, certificate(Source.OWN, "*.example.com"))
     assert plan(state, START).order == (f"a.{NAME}", "example.com")
+
+
+def test_review_apps_share_a_wildcard_if_the_cluster_can_order_one() -> None:
+    names = ("a.review.test", "b.review.test")
+    review = ReviewApp(id=ReviewApp.id_for("a"), app="shop", name="a", domain="review.test")
+    objects = (review, *map(routed, names))
+    assert plan(inventory(*objects), START).order == names
+    assert plan(inventory(*objects, dns_hook="/hook"), START).order == ("*.review.test",)
 
 
 def test_an_unused_certificate_is_kept_until_it_expires_and_not_renewed() -> None:
