@@ -1,14 +1,14 @@
 """Ends attempts: by their rollout once one is stored, and otherwise by their job. Pure."""
 
 from datetime import datetime
+from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.records.git_deploys import obstacle
 from manager.apps.records.history import is_of_settings
-from manager.apps.records.versions import overruled, stored_versions
-from manager.apps.rollout.recording import followed_version
+from manager.apps.records.versions import followed_version, overruled, stored_versions
 from manager.git.branches import UNFINISHED, queued, successor
 from manager.view import View, is_stopped
 from shoal.model.api.git_sources import BranchState
@@ -18,6 +18,8 @@ from shoal.model.git.jobs import Deployed, Failed, GitResult, Unconfirmed
 from shoal.model.git.sources import GitBranch
 from shoal.model.ids import IdSource
 from shoal.model.rollouts import AppRollout, RolloutResult
+
+_NAMED = 3
 
 
 class Progress(Struct, kw_only=True):
@@ -88,7 +90,9 @@ def _by_rollout(
 
 def _as_result(result: RolloutResult, rollout: AppRollout | None) -> GitResult:
     if not result.succeeded:
-        return Failed(message=result.summary)
+        failures = (step.now.failure for step in rollout.services.values()) if rollout else ()
+        reasons = (f"{failure.service}: {failure.message}" for failure in failures if failure)
+        return Failed(message=". ".join((result.summary, *islice(reasons, _NAMED))))
     return Deployed(changed=rollout is None or rollout.changed, summary=result.summary)
 
 

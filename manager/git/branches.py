@@ -75,5 +75,7 @@ def successor(view: View, branch: GitBranch) -> AppVersion | None:
     if not (branch.deployed and history.versions):
         return None
     own = history.numbered(branch.deployed)
-    is_running = own is not None and history.release(own) == history.release_of(history.live)
+    if own is None or own.created_at > branch.updated_at:  # numbers begin anew after a removal
+        return history.last_release_change()
+    is_running = history.release(own) == history.release_of(history.live)
     return None if is_running else history.last_release_change()

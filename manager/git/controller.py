@@ -22,7 +22,7 @@ from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
 from manager.store.keyed_changes import put
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.api.git_sources import BranchState
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
@@ -88,7 +88,7 @@ class Sources:
     async def look(self, app: str) -> None:
         """Poll now, and return once what the poll has shown is stored."""
         wanted: dict[Remote, int] = {}
-        deadline = asyncio.get_running_loop().time() + _LOOK_SECONDS
+        deadline = monotonic() + _LOOK_SECONDS
         while (source := self._memory.keyed(GitSource, app)) is not None:
             if why_paused(self._memory, source):
                 return
@@ -96,7 +96,7 @@ class Sources:
                 wanted[remote] = self.ask(source)
             if self._settled.polls.get(remote, 0) >= wanted[remote]:
                 return
-            if not self.is_active() or asyncio.get_running_loop().time() > deadline:
+            if not self.is_active() or monotonic() > deadline:
                 raise Unavailable(
                     f"the leader has not finished the poll of {app}: see `shoal git ls {app}`"
                 )
@@ -208,5 +208,6 @@ class Sources:
         if is_lost and (rollout := own_rollout(self._memory, branch)) is not None:
             yield "The job was interrupted, and the cluster has finished its rollout."
             for failure in filter(None, (s.now.failure for s in rollout.services.values())):
-                yield from (f"{failure.service}: {failure.message}", *failure.log_lines)
-        yield from branch.message.splitlines()
+                yield from failure.log_lines
+        if is_lost or not (branch.begun and run.result):
+            yield from branch.message.splitlines()

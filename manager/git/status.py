@@ -1,4 +1,4 @@
-"""Describes a source and its branches. Pure."""
+"""Describes a source and its branches."""
 
 from collections.abc import Iterator
 from datetime import datetime

@@ -113,7 +113,7 @@ class GitServer:
             finally:
                 self.building -= 1
             result = self.build_failure or await self._deploy(work)
-            yield self._line("Done")
+            yield self._line(result.summary if isinstance(result, Deployed) else "Done")
             yield GitEvent(result=result)
 
     def _line(self, text: str) -> GitEvent:

@@ -29,7 +29,7 @@ from manager.apps.plan.pipeline import Pipeline, Planned
 from manager.apps.plan.planner import Action, DeployPlan, ObjectStep
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.records.adoption import adopted_history
-from manager.apps.records.git_deploys import is_from_git, why_not_now
+from manager.apps.records.git_deploys import check_wanted, is_from_git
 from manager.apps.records.history_store import existing_history, history_changes, read_history
 from manager.apps.records.observation import with_unanswered
 from manager.apps.records.rollback_choice import rollback_version
@@ -37,11 +37,11 @@ from manager.apps.records.service_source import Applied, DeployedProject, Servic
 from manager.apps.records.settings import read_settings
 from manager.apps.records.source_history import app_files
 from manager.apps.records.version_notes import noting
-from manager.apps.records.versions import current_specs
+from manager.apps.records.versions import current_specs, followed_version
 from manager.apps.render.image_pinning import ImagePinner, credentials_of
 from manager.apps.render.target import Target
 from manager.apps.rollout.following import Follower
-from manager.apps.rollout.recording import followed_version, new_rollout, recording
+from manager.apps.rollout.recording import new_rollout, recording
 from manager.apps.rollout.service_writer import scaling
 from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.external_volumes import missing_volumes
@@ -68,7 +68,7 @@ from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.apps.warnings import warning_notices, warnings_in, warnings_last
 from shoal.model.changes import Create, Group
 from shoal.model.defaults import heartbeat_interval
-from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
 from shoal.model.rollouts import AppRollout
 
@@ -334,7 +334,7 @@ class Deployer:
         """Return the next transaction (empty if the plan is stale) and whether it is last."""
         (copy, target, plan), now = planned, self._clock.now()
         if is_from_git(current_caller()):
-            _check_wanted(self._memory, target.app.name, target.intent.request_id)
+            check_wanted(self._memory, target.app.name, target.intent.request_id)
         is_of_settings = isinstance(target.intent, ChangeValues | ChangeDomains)
         if _state_of(self._memory, target) != _state_of(copy, target) or any(
             self._memory.find(change.object.id) != copy.find(change.object.id)
@@ -355,14 +355,6 @@ class Deployer:
             wanted, is_new = replace(wanted, timeout=patience), Create(plan.version) in changes
             changes.append(recording(self._operations, wanted, is_new_version=is_new))
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
-
-
-def _check_wanted(view: View, app: str, request_id: str) -> None:
-    """A git job repeats a request that is unavailable, until the leader has cancelled it."""
-    if followed_version(view, app, request_id):
-        raise Unavailable("an earlier request has begun this deploy")
-    if why := why_not_now(view, app, request_id):
-        raise Unavailable(why)
 
 
 def _volume_rows(before: View, plan: DeployPlan) -> VolumeRows:

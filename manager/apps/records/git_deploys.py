@@ -1,9 +1,10 @@
 """How a deploy from git differs from a user's: when it waits, and what it may do. Pure."""
 
-from manager.apps.records.versions import running_rollout
+from manager.apps.records.versions import followed_version, running_rollout
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.audit import Caller
+from shoal.model.errors import Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
@@ -59,9 +60,12 @@ def obstacle(view: View, branch: GitBranch) -> str:
     return ""
 
 
-def why_not_now(view: View, app: str, request_id: str) -> str:
-    """Return why a source's deploy request, sent before the last change, is not written."""
+def check_wanted(view: View, app: str, request_id: str) -> None:
+    """Hold back a job's request that a change has overtaken. The job repeats it meanwhile."""
     branch = view.keyed(GitBranch, app)
     if branch is None or branch.attempt != request_id:
-        return "this deploy from git was cancelled"
-    return obstacle(view, branch)
+        raise Unavailable("this deploy from git was cancelled")
+    if followed_version(view, app, request_id):
+        raise Unavailable("an earlier request has begun this deploy")
+    if why := obstacle(view, branch):
+        raise Unavailable(why)

@@ -15,7 +15,7 @@ from manager.apps.specs.service_specs import has_open_replicas
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import proxy_service
-from manager.view import View, is_stopped
+from manager.view import is_stopped
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Create, Update
@@ -23,12 +23,6 @@ from shoal.model.ingress.routes import certificate_names
 from shoal.model.rollouts import AppRollout, StoredStep
 
 _KEPT_REQUESTS = 10
-
-
-def followed_version(view: View, app: str, request_id: str) -> int:
-    """Return the version that an earlier request with this ID has begun or joined, or 0."""
-    stored = view.keyed(AppRollout, app)
-    return dict(stored.requests).get(request_id, 0) if stored is not None else 0
 
 
 def new_rollout(

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.deployer import Deployer, patience_of
 from manager.apps.intents.kinds import Restore
-from manager.apps.rollout.recording import followed_version
+from manager.apps.records.versions import followed_version
 from manager.apps.specs.shared_objects import payload_changes
 from manager.backup.apps import intent as intents
 from manager.backup.apps.choice import AppBackups, choose, find_backups

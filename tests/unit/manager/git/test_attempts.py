@@ -90,13 +90,12 @@ def test_new_leader_makes_one_release_with_its_result(seconds: float, image: str
         cluster.elect()
         head = await cluster.result(100)
         result = cluster.memory.keyed(AppRollout, "shop").result
-        assert (head.state, head.message) == (
-            "deployed" if image == "v2" else "failed",
-            result.summary,
-        )
+        assert head.state == ("deployed" if image == "v2" else "failed")
+        assert head.message.startswith(result.summary)
         assert list(cluster.shop.versions()) == [1, 2]
         lines = (await cluster.log())[-1].lines
-        assert (lines[0], lines[-1]) == (f"Building {head.commit.id[:7]}", result.summary)
+        assert lines[0] == f"Building {head.commit.id[:7]}"
+        assert lines[-1] in (head.message, "Done")
         assert not cluster.tokens
 
     with_git(test)()
@@ -328,7 +327,7 @@ async def test_followed_log_has_each_line_once_and_ends_with_the_result(
     commit = (await cluster.add()).head.commit.id
     events = await cluster.log("follow=1")
     lines = [line for event in events for line in event.lines]
-    assert lines == [f"Building {commit[:7]}", "Done", "Deployed shop version 1"]
+    assert lines == [f"Building {commit[:7]}", "Deployed shop version 1"]
     assert (events[0].lines, events[-1].status.state) == (tuple(lines[:1]), "deployed")
     assert not any(event.restarts for event in events)
     assert b"Building" not in cluster.memory.keyed(GitLog, "shop").sealed
@@ -423,3 +422,30 @@ async def test_rollback_during_the_build_of_a_refresh_stays(cluster: GitCluster)
     await cluster.shop.rollback()
     assert (await cluster.result()).state == "rolled back"
     assert cluster.shop.images() == {"web": "v1"}
+
+
+@with_git
+async def test_refresh_leaves_alone_a_new_app_of_the_same_name(cluster: GitCluster) -> None:
+    await deployed(cluster, Refresh="@hourly")
+    await cluster.shop.remover.remove()
+    await cluster.shop.deploy(project(web="mine"))
+    assert "replaced by version 1" in (await cluster.result(7200)).message
+    assert cluster.shop.images() == {"web": "mine"}
+
+
+@with_git
+async def test_request_of_a_job_that_is_not_cancelled_yet_starts_nothing(
+    cluster: GitCluster,
+) -> None:
+    await deployed(cluster)
+    cluster.push("v2")
+    await cluster.sync()
+    await asyncio.sleep(1)
+    cluster.git.resign()
+    await cluster.send("POST", "shop/stop")
+    body = {"Document": project(web="v2"), "RequestID": cluster.git.deploys[-1].request_id}
+    for given, why in ((body, "is stopped"), (body | {"RequestID": "old"}, "cancelled")):
+        with pytest.raises(ClusterError, match=why):
+            await cluster.send(
+                "POST", "shop/deploy", given, person("git:shop", "deployer", "shop")
+            )
