@@ -51,6 +51,7 @@ class DeployCommit(Struct, frozen=True, kw_only=True, tag="deploy"):
         path: the project's directory in the repository.
         request_id: that of the deploy request, so that a repeated job makes no second release.
         confirmed: the risky changes that an admin has accepted. Any other stops the deploy.
+        known_inputs: the job ends as `Untouched` if the commit has these `GitEvent.inputs`.
     """
 
     app: str
@@ -65,6 +66,7 @@ class DeployCommit(Struct, frozen=True, kw_only=True, tag="deploy"):
     domains: tuple[str, ...] = ()
     pull: bool = False
     confirmed: tuple[str, ...] = ()
+    known_inputs: str = ""
 
     @override
     def __repr__(self) -> str:
@@ -98,6 +100,10 @@ class Deployed(Struct, frozen=True, kw_only=True, tag="deployed"):
     summary: str
 
 
+class Untouched(Struct, frozen=True, tag="untouched"):
+    """The commit changes nothing that the project reads, so nothing was planned."""
+
+
 class Unconfirmed(Struct, frozen=True, tag="unconfirmed"):
     """Nothing was changed. These are all risks of the plan, also those already accepted."""
 
@@ -117,7 +123,7 @@ class Failed(Struct, frozen=True, kw_only=True, tag="failed"):
     is_denied: bool = False
 
 
-GitResult = HostKeys | Branches | Deployed | Unconfirmed | Failed
+GitResult = HostKeys | Branches | Deployed | Untouched | Unconfirmed | Failed
 
 
 class LogLine(Struct, frozen=True):
@@ -132,8 +138,10 @@ class GitEvent(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     Attributes:
         commit: sent once the commit is fetched.
+        inputs: a digest of all that the project reads from the commit; sent once it is loaded.
     """
 
     lines: tuple[LogLine, ...] = ()
     commit: Commit | None = None
+    inputs: str = ""
     result: GitResult | None = None
