@@ -130,19 +130,19 @@ class GitHandlers:
         self, app: str, name: str, *, follows: bool
     ) -> AsyncIterator[LogEvent]:
         """End without a status if the leader changes, so that the client asks again."""
-        shown, attempt, count = Log(), "", 0
+        shown, is_live, count = Log(), False, 0
         sent_at, leader = monotonic(), self._backend.leader()
         while self._backend.leader() == leader:
             source, branch = self._branch(app, name)
             status, sources = branch_status(self._view, source, branch), self._sources()
             is_over = status.state not in _RUNNING
             log = sources.log_of(branch) if sources is not None else None
-            if log is None and attempt != branch.attempt and (is_over or not follows):
+            if log is None and not is_live and (is_over or not follows):
                 sealer, own = self._backend.operations.sealer, branch.attempt * follows
                 log = Log(stored_lines(self._view, sealer, branch.app, own))
             restarts = False
             if log is not None and log is not shown:
-                shown, attempt, count, restarts = log, branch.attempt, 0, count > 0
+                shown, is_live, count, restarts = log, True, 0, count > 0
             lines, count = shown.since(count), shown.count
             if is_over or not follows:
                 yield LogEvent(lines=lines, restarts=restarts, status=status)

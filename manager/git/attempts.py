@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from manager.apps.records.git_deploys import obstacle
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.versions import followed_version, overruled, stored_versions
-from manager.git.branches import UNFINISHED, queued, successor
+from manager.git.branches import LIVE, UNFINISHED, queued, successor
 from manager.view import View, is_stopped
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import ENGINE_API
-from shoal.model.git.jobs import Deployed, Failed, GitResult, Unconfirmed
+from shoal.model.git.jobs import Deployed, Failed, GitResult, Unconfirmed, Untouched
 from shoal.model.git.sources import GitBranch
 from shoal.model.ids import IdSource
 from shoal.model.rollouts import AppRollout, RolloutResult
@@ -26,6 +26,7 @@ class Progress(Struct, kw_only=True):
     """What the leader knows of an attempt's job; `result` is None while that runs."""
 
     commit: Commit | None = None
+    inputs: str = ""
     result: GitResult | None = None
 
 
@@ -37,8 +38,10 @@ def advanced(
         return branch
     if job is not None and job.commit is not None:
         branch = replace(branch, commit=replace(job.commit, id=branch.commit.id))
+    if job is not None and job.inputs:
+        branch = replace(branch, inputs=job.inputs)
     if begun := branch.begun or followed_version(view, branch.app, branch.attempt):
-        branch = replace(branch, begun=begun, state=BranchState.DEPLOYING)
+        branch = replace(branch, begun=begun, state=BranchState.DEPLOYING, earlier=None)
         return _by_rollout(view, branch, job, now, ids)
     if branch.is_refresh and successor(view, branch):  # it would undo what the user has done
         return replace(queued(branch, ids.new()), state=BranchState.DEPLOYED, is_refresh=False)
@@ -97,8 +100,10 @@ def _as_result(result: RolloutResult, rollout: AppRollout | None) -> GitResult:
 
 
 def _by_job(branch: GitBranch, result: GitResult, now: datetime) -> GitBranch:
-    ended = replace(branch, ended=now, failures=branch.failures + 1, risks=())
+    ended = replace(branch, ended=now, failures=branch.failures + 1, risks=(), earlier=None)
     match result:
+        case Untouched() if branch.earlier is not None:
+            return _kept(branch.earlier, branch)
         case Deployed(changed=changed, summary=summary):
             state = BranchState.DEPLOYED if changed else BranchState.UNCHANGED
             return replace(
@@ -110,8 +115,25 @@ def _by_job(branch: GitBranch, result: GitResult, now: datetime) -> GitBranch:
             )
             return replace(ended, state=BranchState.UNCONFIRMED, message=message, risks=risks)
         case Failed(message=message) if result.is_temporary or result.is_denied:
-            return replace(ended, state=BranchState.RETRYING, message=message)
+            return replace(
+                ended, state=BranchState.RETRYING, message=message, earlier=branch.earlier
+            )
         case Failed(message=message):
             return replace(ended, state=BranchState.FAILED, message=message)
         case _:
             raise TypeError(f"a deploy cannot end with {result}")
+
+
+def _kept(earlier: GitBranch, branch: GitBranch) -> GitBranch:
+    """A commit for another app of a monorepo undoes no rollback, and repeats no failure."""
+    kept = replace(
+        earlier,
+        version=branch.version,
+        guard=branch.guard,
+        commit=branch.commit,
+        tried=earlier.tried or earlier.commit.id,
+    )
+    if kept.state not in LIVE:
+        return kept
+    message = f"No changes: nothing that {kept.app} reads has changed since {kept.tried[:7]}"
+    return replace(kept, state=BranchState.UNCHANGED, message=message)

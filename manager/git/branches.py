@@ -9,12 +9,14 @@ from msgspec.structs import replace
 from manager.apps.records.history_store import read_history
 from manager.view import View, awaits_take_over
 from shoal.model.api.git_sources import BranchState
+from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Change, Delete
 from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
+LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
 UNFINISHED = (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.RETRYING)
 
 
@@ -61,6 +63,22 @@ def queued(branch: GitBranch, attempt: str) -> GitBranch:
         failures=0,
         message="",
         risks=(),
+        tried="",
+    )
+
+
+def with_commit(branch: GitBranch, name: str, commit: str, attempt: str) -> GitBranch:
+    """Return the branch with a new commit. An attempt without a rollout has changed nothing."""
+    earlier = branch.earlier if branch.state in UNFINISHED else branch
+    return replace(
+        queued(branch, attempt),
+        branch=name,
+        commit=Commit(id=commit),
+        is_refresh=False,
+        confirmed=(),
+        deployed=0,
+        inputs="",
+        earlier=earlier if name == branch.branch else None,
     )
 
 
@@ -75,7 +93,8 @@ def successor(view: View, branch: GitBranch) -> AppVersion | None:
     if not (branch.deployed and history.versions):
         return None
     own = history.numbered(branch.deployed)
-    if own is None or own.created_at > branch.updated_at:  # numbers begin anew after a removal
+    # Numbers begin anew after a removal.
+    if own is None or own.created_at > (branch.ended or branch.updated_at):
         return history.last_release_change()
     is_running = history.release(own) == history.release_of(history.live)
     return None if is_running else history.last_release_change()

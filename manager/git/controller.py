@@ -174,12 +174,13 @@ class Sources:
             domains=source.domains,
             pull=branch.is_refresh,
             confirmed=branch.confirmed,
+            known_inputs=branch.earlier.inputs if branch.earlier else "",
         )
 
         def receive(event: GitEvent) -> None:
             run.log.add(line.text for line in event.lines)
-            if event.commit is not None:
-                run.commit = event.commit
+            if event.commit or event.inputs:
+                run.commit, run.inputs = event.commit or run.commit, event.inputs or run.inputs
                 self._wake()
 
         job = GitJob(remote_of(self._sealer, source), work)

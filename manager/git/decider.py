@@ -20,6 +20,7 @@ from manager.git.branches import (
     unclaimed,
     wants_review,
     why_paused,
+    with_commit,
 )
 from manager.git.settings import check_branch
 from manager.git.urls import port_hint
@@ -170,14 +171,7 @@ def _of_branch(
     if view.services_of_app(branch.app):
         branch = replace(branch, had_services=True)
     if head and (name, head) != (branch.branch, branch.commit.id):
-        branch = replace(
-            queued(branch, ids.new()),
-            branch=name,
-            commit=Commit(id=head),
-            is_refresh=False,
-            confirmed=(),
-            deployed=0,
-        )
+        branch = with_commit(branch, name, head, ids.new())
     elif (
         branch.state == BranchState.DEPLOYING and not branch.begun and why_paused(view, source)
     ):

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from manager.agents.git_jobs import RunGitJob
 from manager.apps.records.git_deploys import is_removed
 from manager.control.operations import Operations
-from manager.git.branches import branches_of, deletion, queued, successor, wants_review
+from manager.git.branches import LIVE, branches_of, deletion, queued, successor, wants_review
 from manager.git.credentials import (
     Credentials,
     credentials_of,
@@ -20,7 +20,7 @@ from manager.git.credentials import (
 )
 from manager.git.jobs import answer_of
 from manager.git.settings import check_app, with_settings
-from manager.git.status import LIVE, existing_source, find_branch
+from manager.git.status import existing_source, find_branch
 from manager.git.urls import Location, parse_url, port_hint
 from manager.reviews.claims import configure, settings_of
 from manager.store.keyed_changes import put
@@ -152,7 +152,7 @@ class SourceRequests:
         for branch in branches_of(self._memory, new.app):
             if is_changed or (is_moved and branch.is_review):
                 again = queued(branch, self._operations.ids.new())
-                yield Update(replace(again, is_refresh=False, confirmed=()))
+                yield Update(replace(again, is_refresh=False, confirmed=(), earlier=None))
 
     async def resume(self, app: str) -> None:
         """End the pause after a restore."""
@@ -191,10 +191,11 @@ class SourceRequests:
         review = view.keyed(ReviewApp, branch.app)
         if branch.is_review and (review is None or review.is_ending):
             return Group(deletion(view, branch), "git sync"), True  # it is then found anew
-        is_replaced = is_removed(view, branch) or successor(view, branch) is not None
-        is_due = branch.state == BranchState.QUEUED and not is_removed(view, branch)
-        is_live = branch.state in LIVE and not is_replaced
-        if is_due or is_live or branch.state == BranchState.DEPLOYING:
+        is_gone, last = is_removed(view, branch), branch.earlier or branch
+        is_replaced = is_gone or successor(view, last) is not None
+        is_live = last.state in LIVE and not is_replaced
+        is_coming = last.state in (BranchState.QUEUED, BranchState.DEPLOYING) and not is_gone
+        if (is_live or is_coming) and branch.state != BranchState.RETRYING:
             return Group(()), False
         accepted = (risk.message for risk in branch.risks if risk.message in request.confirmed)
         is_retrying = branch.state == BranchState.RETRYING
@@ -203,6 +204,7 @@ class SourceRequests:
             is_refresh=branch.is_refresh and not is_replaced,
             confirmed=tuple(accepted) if branch.risks else branch.confirmed,
             had_services=False,
+            earlier=branch.earlier if is_live else None,
         )
         return Group((Update(again),), "git sync"), True
 

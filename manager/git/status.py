@@ -6,7 +6,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.records.git_deploys import is_removed, obstacle
-from manager.git.branches import Poll, branches_of, successor, unclaimed, why_paused
+from manager.git.branches import LIVE, Poll, branches_of, successor, unclaimed, why_paused
 from manager.git.credentials import fingerprint, uses_ssh
 from manager.git.decider import claim_review, failure_of
 from manager.git.settings import NO_DOMAIN
@@ -20,7 +20,6 @@ from shoal.model.git.reviews import review_app_name
 from shoal.model.git.sources import GitBranch, GitSource
 from shoal.model.ingress.routes import urls_of
 
-LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
 _WAITING_SHOWN = 20
 
 
@@ -103,7 +102,7 @@ def _outcome(view: View, source: GitSource, branch: GitBranch) -> tuple[str, str
         if source.error and not (branch.is_review and source.lacks_branch):
             return BranchState.RETRYING, source.error
     if branch.state in LIVE and (other := successor(view, branch)) is not None:
-        again = f"`{branch.command('sync')}` or the next push deploys from git again"
+        again = f"`{branch.command('sync')}` or a push that changes it deploys it again"
         if other.restores:
             return BranchState.ROLLED_BACK, f"rolled back to version {other.restores}; {again}"
         return (

@@ -160,7 +160,9 @@ class ProblemWatch:
 
     def _git_logs(self) -> dict[str, tuple[str, ...]]:
         """Return the last lines of failed deploys from git, by app. Viewers may read none."""
-        failed = [branch for branch in self._view.all_keyed(GitBranch) if branch.failures]
+        failed = [
+            branch for branch in self._view.all_keyed(GitBranch) if branch.reported.failures
+        ]
         if not failed or current_caller().is_viewer:
             return {}
         from manager.git.logs import stored_lines

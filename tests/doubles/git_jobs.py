@@ -30,6 +30,7 @@ from shoal.model.git.jobs import (
     LogLine,
     ScanHostKeys,
     Unconfirmed,
+    Untouched,
 )
 from shoal.model.git.reviews import review_app_name
 from tests.controllers import run_controller
@@ -63,13 +64,18 @@ class GitServer:
         self.jobs: list[GitJob] = []
         self.building = 0
         self._commits: dict[str, Callable[[], Mapping[str, Any]]] = {}
+        self._inputs: dict[str, str] = {}
         self._manager, self._api, self._group = manager, api, group
         self._leading: asyncio.Task[None] | None = None
         manager.backend.run_git_job = self.run
 
-    def push(self, request: Callable[[], Mapping[str, Any]], branch: str = "main") -> str:
+    def push(
+        self, request: Callable[[], Mapping[str, Any]], branch: str = "main", inputs: str = ""
+    ) -> str:
+        """Commits with the same `inputs` differ only outside the project."""
         commit = hashlib.sha1(str(len(self._commits)).encode()).hexdigest()
         self.heads[branch], self._commits[commit] = commit, request
+        self._inputs[commit] = inputs or commit
         return commit
 
     @property
@@ -106,6 +112,9 @@ class GitServer:
             yield GitEvent(result=Branches(heads, "main"))
         else:
             yield GitEvent(commit=Commit(id=work.commit, message="A change"))
+            yield GitEvent(inputs=self._inputs[work.commit])
+            if self._inputs[work.commit] == work.known_inputs:
+                yield GitEvent(result=Untouched())
             yield self._line(f"Building {work.commit[:7]}")
             self.building += 1
             try:

@@ -27,7 +27,8 @@ FAILED_POLLS = timedelta(minutes=10)
 def with_git_problems(view: View, facts: Facts, others: Sequence[Problem]) -> list[Problem]:
     """Add the problems of sources. That of a commit takes in those that its rollout caused."""
     problems = [*others, *_of_sources(view, facts)]
-    for branch in view.all_keyed(GitBranch):
+    for stored in view.all_keyed(GitBranch):
+        branch = stored.reported
         caused = [problem for problem in problems if _is_caused(view, branch, problem)]
         if _has_problem(view, branch):
             problems.append(_merged(_of_commit(view, branch, facts), caused))
@@ -75,7 +76,8 @@ def _has_problem(view: View, branch: GitBranch) -> bool:
 
 
 def _of_commit(view: View, branch: GitBranch, facts: Facts) -> Problem:
-    what = f"commit {branch.commit.id[:7]} of {branch.branch}"
+    commit = branch.tried or branch.commit.id
+    what = f"commit {commit[:7]} of {branch.branch}"
     what = capitalized(f"the refresh of {what}" if branch.is_refresh else what)
     title, is_final = (
         f"{what} has failed to deploy to {branch.app}",
@@ -89,7 +91,7 @@ def _of_commit(view: View, branch: GitBranch, facts: Facts) -> Problem:
         again = Action(label="Accept that, and deploy", command=branch.command("sync", "--yes"))
     page = f"/stacks/{branch.source}"
     return Problem(
-        id=f"{OF_GIT}{branch.app}/{branch.commit.id[:12]}",
+        id=f"{OF_GIT}{branch.app}/{commit[:12]}",
         kind=ProblemKind.ROLLED_BACK if is_final else ProblemKind.ROLLOUT_STUCK,
         severity=Severity.WARNING,
         title=title,

@@ -62,6 +62,9 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
         deployed: the last version that has succeeded with this commit, or 0.
         failures: the failed attempts in a row, and `message` the last result.
         had_services: so the user has removed the app if it has none now.
+        inputs: a digest of what the project reads from the commit.
+        earlier: the last outcome, which stays if this commit has the same `inputs`.
+        tried: the ID of the commit whose outcome has stayed in that way.
     """
 
     table = "git-branch"
@@ -82,10 +85,18 @@ class GitBranch(KeyedObject, frozen=True, kw_only=True, gc=False):
     message: str = ""
     risks: tuple[RiskyChange, ...] = ()
     had_services: bool = False
+    inputs: str = ""
+    earlier: "GitBranch | None" = None
+    tried: str = ""
 
     @property
     def is_review(self) -> bool:
         return self.app != self.source
+
+    @property
+    def reported(self) -> "GitBranch":
+        """A failure is reported until a newer commit is known to touch the app."""
+        return self.earlier if self.earlier is not None and self.earlier.failures else self
 
     def command(self, verb: str, *flags: str) -> str:
         """Return a `shoal git` command for this branch."""

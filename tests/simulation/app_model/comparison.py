@@ -3,7 +3,7 @@
 import asyncio
 from operator import methodcaller
 
-from manager.git.status import LIVE
+from manager.git.branches import LIVE
 from manager.view import is_stopped
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import BranchState

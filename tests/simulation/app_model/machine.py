@@ -64,6 +64,7 @@ class Commands(RuleBasedStateMachine):
     )
     bad_deploy = _command("deploy", web=(CRASH, ERRORS), worker=_IMAGES, canary=(None, "skip"))
     good_push = _command("push", web=["good"], worker=("good", None))
+    unrelated_push = _command("push")
     any_push = _command("push", web=(None, *_IMAGES, ERRORS), worker=(None, *_IMAGES))
     edit = _command("edit", service=SERVICES, image=_IMAGES, canary=_CANARIES)
     rollback = _command("rollback")

@@ -79,7 +79,9 @@ class Owner:
         """Commit the changed Compose file, and have the cluster poll its repository."""
         self._images |= {s: self._new(k) for s, k in (("worker", worker), ("web", web)) if k}
         images = dict(self._images)
-        self.cluster.git.push(lambda: self._project(0, images) | {"Confirmed": None})
+        self.cluster.git.push(
+            lambda: self._project(0, images) | {"Confirmed": None}, inputs=str(images)
+        )
         body = msgspec.json.encode({"URL": URL})
         await self.cluster.api.fetch_json(
             Request("PUT", f"{APP_PATH}/git", [JSON_CONTENT], body)

@@ -41,6 +41,7 @@ class App(State):
             self.attempt = "refused"
 
     def push(self, release: Release) -> None:
+        self.tried = () if self.from_git else self.tried
         self.pushed, self.from_git = release, ()
 
     def events(self) -> Iterator[tuple]:
@@ -51,8 +52,9 @@ class App(State):
 
     def _deploy_commit(self) -> None:
         release, self.pushed = self.pushed, ()
-        self.deploy(dict(zip(SERVICES, release, strict=True)), 0, "auto")
-        self.from_git = release
+        if release != self.tried:  # otherwise the commit does not touch the app
+            self.deploy(dict(zip(SERVICES, release, strict=True)), 0, "auto")
+            self.from_git = self.tried = release
 
     def edit(self, service: str, image: str, canary: str) -> None:
         specs = {
@@ -226,7 +228,8 @@ class App(State):
 
     def stop(self, service: str) -> None:
         if service not in self.stopped and self.steps:
-            self.pushed = self.pushed or self.from_git
+            if self.from_git:
+                self.push(self.from_git)
             self._end("failed")
         self.stopped |= {service}
 

@@ -65,6 +65,7 @@ class State:
 
         self.pushed: Release = ()  # the newest commit, until its deploy begins
         self.from_git: Release = ()  # and then until its rollout ends
+        self.tried: Release = ()  # the last commit that has a result, or is getting one
 
         self.steps: dict[str, Step] = {}
         self.target: Release = ()  # of the rollout

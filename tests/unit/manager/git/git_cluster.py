@@ -43,8 +43,8 @@ class GitCluster:
         self.git.elect()
         self.canaries.elect()
 
-    def push(self, web: Any, branch: str = "main", **others: Any) -> str:
-        return self.git.push(lambda: {"Document": project(web=web, **others)}, branch)
+    def push(self, web: Any, branch: str = "main", inputs: str = "") -> str:
+        return self.git.push(lambda: {"Document": project(web=web)}, branch, inputs)
 
     async def send(
         self, method: str, path: str, body: Any = None, caller: Caller = SHOAL

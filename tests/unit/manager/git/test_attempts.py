@@ -449,3 +449,39 @@ async def test_request_of_a_job_that_is_not_cancelled_yet_starts_nothing(
             await cluster.send(
                 "POST", "shop/deploy", given, person("git:shop", "deployer", "shop")
             )
+
+
+@pytest.mark.parametrize("outcome", ["unchanged", "rolled back", "failed"])
+def test_commits_for_another_app_keep_the_outcome(outcome: str) -> None:
+    async def test(cluster: GitCluster) -> None:
+        await deployed(cluster)
+        image = "crash" if outcome == "failed" else "v2"
+        cluster.push(image, inputs="same")
+        await cluster.result()
+        if outcome == "rolled back":
+            await cluster.shop.rollback()
+        cluster.shop.release = 2  # the tags move
+        versions, log, problems = (
+            cluster.shop.versions(),
+            await cluster.log(),
+            await cluster.problems(),
+        )
+        for seconds in (0.3, 0.3, 5, 5):
+            commit = cluster.push(image, inputs="same")
+            await cluster.wake()
+            await asyncio.sleep(seconds)
+            assert await cluster.problems() == problems
+            cluster.git.elect()
+        head = await cluster.result()
+        assert (head.state, head.commit.id, cluster.shop.versions()) == (
+            outcome,
+            commit,
+            versions,
+        )
+        assert (await cluster.log())[-1].lines == log[-1].lines
+        cluster.push(image, inputs="same")
+        await cluster.sync()
+        await asyncio.sleep(200)
+        assert (cluster.shop.versions() == versions) == (outcome == "unchanged")
+
+    with_git(test)()
