@@ -15,7 +15,6 @@ import msgspec
 from manager.access.deployer_images import record_key
 from manager.access.ownership import has_traces, kept_specs
 from manager.apps.commands.removal import AppRemover
-from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.controller_runner import Context
@@ -30,12 +29,11 @@ from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.access.records import AppImages, AppUser, DeployerImages
 from shoal.model.api.git_routes import REVIEW_FILES_REMOVE
-from shoal.model.api.hosts import Inventory
 from shoal.model.api.review_apps import ReviewFiles
 from shoal.model.api.shoal_routes import VOLUME_REMOVE
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Delete, Group
-from shoal.model.errors import ClusterError, Conflict, NotFound, Unavailable
+from shoal.model.errors import ClusterError, NotFound, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.git.reviews import ReviewApp, is_own_domain
 from shoal.model.ids import NodeID
@@ -95,7 +93,7 @@ class ReviewRemoval:
         if (review := view.keyed(ReviewApp, app)) is None or not review.is_ending:
             return None
         with suppress(NotFound):  # an earlier pass has removed it
-            await AppRemover(self._operations, self._clock, app, _NO_VOLUMES).remove()
+            await AppRemover(self._operations, self._clock, app).remove()
         if await self._remove_replicated(app):
             return _NODE_DOWN_SECONDS
         nodes = [node for node in view.nodes() if node.description is not None]
@@ -131,9 +129,13 @@ class ReviewRemoval:
         listed = await self._ask(
             node, "GET", build_target("/volumes", query={"filters": filters})
         )
-        for volume in msgspec.json.decode(listed, type=_Volumes).volumes or ():
+        names = {one.name for one in msgspec.json.decode(listed, type=_Volumes).volumes or ()}
+        names |= {
+            one.volume for one in _outdated_copies(self._view, app) if one.node_id == node.id
+        }
+        for name in sorted(names):
             with suppress(NotFound):
-                target = build_target(VOLUME_REMOVE.path(), query={"name": volume.name})
+                target = build_target(VOLUME_REMOVE.path(), query={"name": name})
                 await self._ask(node, "DELETE", target)
         with suppress(NotFound):  # a node before 0.4 deletes unused copies of images by itself
             digests = msgspec.json.encode(
@@ -157,16 +159,9 @@ class ReviewRemoval:
         await self._view.wait_for(outcome.revision)
 
 
-async def _no_inventory() -> Inventory:
-    return Inventory(items=())
-
-
-async def _no_removal(_: object) -> None:
-    raise Conflict("there is no volume to remove")
-
-
-_NO_VOLUMES = VolumeNodes(_no_inventory, _no_removal)
-"""Makes `AppRemover` keep nothing for the data, which `ReviewRemoval._clean` deletes."""
+def _outdated_copies(view: View, app: str) -> list[OutdatedCopy]:
+    """Return the app's anonymous volumes, which have no label; `AppRemover` records them so."""
+    return [copy for copy in view.all_keyed(OutdatedCopy) if copy.service.startswith(f"{app}_")]
 
 
 def _made_images(view: View, app: str) -> tuple[str, ...]:
@@ -199,8 +194,10 @@ def _records(view: View, review: ReviewApp) -> Iterator[KeyedObject]:
     for certificate in view.all_keyed(Certificate):
         if certificate.source is Source.ACME and all(map(is_own, certificate.names)):
             yield certificate
-    for kind in (VolumeClaim, OutdatedCopy):  # those of a removed node would stay
-        yield from (one for one in view.all_keyed(kind) if one.volume.startswith(f"{app}_"))
+    yield from _outdated_copies(
+        view, app
+    )  # those of a removed node would stay, like its claims
+    yield from (one for one in view.all_keyed(VolumeClaim) if one.service.startswith(f"{app}_"))
     built = (parse_reference(name) for name in _made_images(view, app))
     keys = {record_key(image) for image in built if image.familiar_name.startswith(f"{app}-")}
     yield from filter(None, (view.keyed(DeployerImages, key) for key in sorted(keys)))

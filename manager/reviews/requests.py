@@ -10,7 +10,7 @@ from manager.reviews.claims import claim, settings_of
 from manager.reviews.rights import check_claim
 from manager.reviews.values import ReviewValues
 from manager.view import View, is_review_app
-from shoal.common.engine_http.callers import caller_apps
+from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
 from shoal.model.api.review_apps import ReviewClaim, ReviewRequest
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Group
@@ -37,7 +37,8 @@ async def claim_review(
     values = ReviewValues(operations, review, now)
     settings = values.listed() if request.dry_run else None
     if settings is None:
-        await values.store()
+        with acting_as(current_caller().limited_to(review.own_name)):  # it may be new
+            await values.store()
     elif settings.variables:
         await operations.writer.record("variable", "reveal", review.own_name, "all")
     return ReviewClaim(

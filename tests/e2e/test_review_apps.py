@@ -34,7 +34,7 @@ services:
     environment: {KEY: "${KEY:?}"}
     ports: ["18000:8000"]
     secrets: [token]
-    volumes: ["data:/data", "./seed:/seed"]
+    volumes: ["data:/data", "./seed:/seed", /anonymous]
     deploy: {placement: {constraints: [node.hostname==w1]}}
 secrets: {token: {file: token.txt}}
 volumes: {data: {name: store_data}}

@@ -23,7 +23,7 @@ from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
-from manager.view import View, reviews_of
+from manager.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.model.api.apps import AppRemoval
@@ -105,7 +105,8 @@ class AppRemover:
         )
 
     def _keeps_settings(self, volumes: AppVolumes) -> bool:
-        return self._nodes is None and kept_settings.are_needed(
+        keeps_data = self._nodes is None and not is_review_app(self._memory, self._app)
+        return keeps_data and kept_settings.are_needed(
             self._memory, self._operations.sealer, self._app, volumes
         )
 

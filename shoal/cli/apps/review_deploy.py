@@ -66,9 +66,8 @@ class ReviewDeploy:
             plan = await client.call(
                 "POST", path, ReviewClaim, body=replace(request, dry_run=True)
             )
-        except (UnknownRoute, PermissionDenied) as error:
-            if isinstance(error, UnknownRoute) or "the role admin" in str(error):
-                await list_reviews(client, folder.name)  # an older manager gets a clear message
+        except (UnknownRoute, PermissionDenied):
+            await list_reviews(client, folder.name)  # an older manager gets a clear message
             raise
         client.headers[REVIEW_HEADER] = review_header(folder.name, request.name)
         return cls(client, folder, request, plan)

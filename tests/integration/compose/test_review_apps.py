@@ -341,8 +341,10 @@ async def test_limited_user_chooses_only_a_first_and_free_review_domain(reviews:
     ):
         with limited(apps), pytest.raises(PermissionDenied):
             await reviews.deploy(PLAIN, name, domain)
+    await reviews.share()
+    with limited(SHARED):
+        await reviews.call("", "", None, ReviewRequest(name="pr-1", domain="review.test"))
     with limited(SHARED, NAME):
-        await reviews.deploy(PLAIN)
         await reviews.deploy(PLAIN)
         with pytest.raises(PermissionDenied, match="changing the review domain"):
             await reviews.deploy(PLAIN, domain="other.test")
