@@ -4,6 +4,7 @@ They are passed as environment variables, which other users cannot read, and are
 to `.git`.
 """
 
+import asyncio
 import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -13,11 +14,20 @@ from agent.build.builder.build_client import BuildClient
 from agent.build.builder.http_sources import is_url
 from agent.build.builder.source_credentials import git_authorization
 from agent.build.builder.ssh_socket import serve_ssh_socket
-from agent.disk.tree_removal import temporary_directory
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.git.program import NOBODY, authorization_settings, settings_variables
 from shoal.model.errors import InvalidArgument, NotFound
 
 _AGENT = "default"
+_WORK = "/tmp"  # noqa: S108 - in a mount namespace of its own
+_DROP_PRIVILEGES = (
+    f'mount -n --bind .. {_WORK}; cd "{_WORK}/${{PWD##*/}}"; exec setpriv --no-new-privs'
+    f' --reuid={NOBODY} --regid={NOBODY} --clear-groups "$@"'
+)
+_AS_NOBODY = ("unshare", "--mount", "sh", "-ec", _DROP_PRIVILEGES, "git")
+"""Runs a command without privileges. It gets the parent of its working directory as `_WORK`,
+because only root may enter the data directory.
+"""
 _SSH = (
     "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=none -o LogLevel=ERROR"
     " -o UserKnownHostsFile=/dev/null -o StrictHostKeyChecking=accept-new"
@@ -28,13 +38,15 @@ in /etc/ssh/ssh_known_hosts have their key verified.
 
 
 @asynccontextmanager
-async def git_environment(
-    client: BuildClient | None, address: str, work: Path
-) -> AsyncIterator[dict[str, str]]:
-    """Yield git's environment variables for a repository and its submodules.
+async def git_access(
+    client: BuildClient | None, address: str, checkout: Path
+) -> AsyncIterator[tuple[dict[str, str], tuple[str, ...]]]:
+    """Yield git's environment and launcher for a repository and its submodules.
 
-    Without a client, as in the classic protocol, the host's ssh configuration is used, but only
-    for an SSH address from a user who is not a deployer.
+    Git gets `checkout` and its parent, which must have nothing else.
+
+    Without a client, as in the classic protocol, git runs as root to use the host's ssh keys,
+    but only for an SSH address from a user who is not a deployer.
 
     Raises:
         InvalidArgument: the address needs an SSH agent, and the client forwards none.
@@ -44,20 +56,21 @@ async def git_environment(
     uses_ssh = address.startswith(("git@", "ssh://"))
     async with AsyncExitStack() as stack:
         if client is not None and await _has_agent(client):
-            directory = await stack.enter_async_context(temporary_directory(work))
-            await stack.enter_async_context(
-                serve_ssh_socket(client, _AGENT, directory / _AGENT)
-            )
-            descriptor = os.open(directory, os.O_PATH)  # its path may be too long for a socket
-            stack.callback(os.close, descriptor)
-            variables["SSH_AUTH_SOCK"] = f"/proc/{os.getpid()}/fd/{descriptor}/{_AGENT}"
+            socket = checkout.with_name(_AGENT)
+            await stack.enter_async_context(serve_ssh_socket(client, _AGENT, socket))
+            await asyncio.to_thread(os.chown, socket, NOBODY, NOBODY)
+            variables["SSH_AUTH_SOCK"] = f"{_WORK}/{_AGENT}"
             variables["GIT_SSH_COMMAND"] = _SSH
             uses_ssh = True
         elif uses_ssh and (client is not None or caller_is_limited()):
             raise InvalidArgument(
                 f"{address} cannot be fetched: the builder has no SSH keys; use --ssh {_AGENT}"
             )
-        yield {**variables, "GIT_ALLOW_PROTOCOL": "http:https:git" + ":ssh" * uses_ssh}
+        variables["GIT_ALLOW_PROTOCOL"] = "http:https:git" + ":ssh" * uses_ssh
+        launcher = () if uses_ssh and client is None else _AS_NOBODY
+        for path in (checkout, checkout.parent) if launcher else ():
+            await asyncio.to_thread(os.chown, path, NOBODY, NOBODY)
+        yield variables, launcher
 
 
 def without_login(address: str) -> str:
@@ -82,9 +95,5 @@ def _http_settings(address: str, authorization: str) -> dict[str, str]:
     server = without_login(with_login)
     settings = {f"url.{with_login}.insteadOf": server} if server != with_login else {}
     if authorization:
-        settings[f"http.{server}.extraHeader"] = f"Authorization: {authorization}"
-        settings["http.followRedirects"] = "false"  # git would send the header there, too
-    variables = {"GIT_CONFIG_COUNT": str(len(settings))}
-    for number, (name, value) in enumerate(settings.items()):
-        variables |= {f"GIT_CONFIG_KEY_{number}": name, f"GIT_CONFIG_VALUE_{number}": value}
-    return variables
+        settings |= authorization_settings(server, authorization)
+    return settings_variables(settings)

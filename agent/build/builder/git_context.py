@@ -1,13 +1,12 @@
 """Checks out git URLs (`https://HOST/NAME.git#REF:DIRECTORY`) for contexts and ADD.
 
-Uses the host's `git`, without the configuration of the host's users, without hooks, and with
-remote repositories only, also for submodules. `git_access` has the credentials.
+`git_access` has the credentials, and takes root's privileges from git.
 """
 
 import asyncio
 import os
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from urllib.parse import unquote
@@ -15,11 +14,11 @@ from urllib.parse import unquote
 import msgspec
 
 from agent.build.builder.build_client import BuildClient
-from agent.build.builder.git_access import git_environment, without_login
-from agent.disk.tree_removal import remove_tree
+from agent.build.builder.git_access import git_access, without_login
+from agent.disk.tree_removal import remove_tree, temporary_directory
 from agent.runtime.oci.rootfs import open_inside
-from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.git.program import FETCH, run_git
 from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_bool
@@ -35,13 +34,6 @@ _QUERY_FIELDS = {
     "checksum": ("commit", ""),
 }
 _QUERY_FLAGS = {"keep-git-dir": "keeps_git_directory", "submodules": "has_submodules"}
-_ENVIRONMENT = {
-    "GIT_CONFIG_GLOBAL": "/dev/null",
-    "GIT_CONFIG_NOSYSTEM": "1",
-    "GIT_TERMINAL_PROMPT": "0",
-    "HOME": "/nonexistent",
-    "LC_ALL": "C.UTF-8",
-}
 
 
 class GitRepository(msgspec.Struct, frozen=True, kw_only=True):
@@ -123,16 +115,28 @@ async def check_out(
     """
     if shutil.which("git") is None:
         raise Unimplemented("git build contexts need git on this host")
-    await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o700, parents=True))
-    async with git_environment(client, repository.address, target.parent) as environment:
-        git = partial(_git, target, environment)
+    await uninterrupted(asyncio.to_thread(target.parent.mkdir, parents=True, exist_ok=True))
+    async with temporary_directory(target.parent) as work:
+        checkout = work / "checkout"
+        await uninterrupted(asyncio.to_thread(checkout.mkdir, mode=0o700))
+        commit, seconds = await _fetch(repository, checkout, client)
+        await uninterrupted(asyncio.to_thread(checkout.rename, target))
+    await uninterrupted(asyncio.to_thread(_tidy, target, repository, seconds))
+    return await asyncio.to_thread(_wanted_directory, target, repository, commit)
+
+
+async def _fetch(
+    repository: GitRepository, target: Path, client: BuildClient | None
+) -> tuple[str, int]:
+    """Fill a directory, and return the commit's ID and time."""
+    async with git_access(client, repository.address, target) as (environment, launcher):
+        git = partial(_git, target, environment, launcher)
         await git("init", "--quiet")
         await git("remote", "add", "--", "origin", without_login(repository.address))
-        fetch = ("fetch", "--quiet", "--no-tags", "--no-recurse-submodules")
         try:
-            await git(*fetch, "--depth=1", "--", "origin", repository.ref)
+            await git(*FETCH, "--depth=1", "--", "origin", repository.ref)
         except InvalidArgument:  # plain web servers do not support shallow fetches
-            await git(*fetch, "--", "origin", repository.ref)
+            await git(*FETCH, "--", "origin", repository.ref)
         await git("checkout", "--quiet", "FETCH_HEAD")
         commit, seconds = (await git("log", "-1", "--format=%H 0%ct")).split()
         if not commit.startswith(repository.commit):
@@ -148,12 +152,11 @@ async def check_out(
                     f"{error}\nSubmodules over SSH need --ssh default; to skip them, append"
                     " ?submodules=false to the repository's URL"
                 ) from error
-    await uninterrupted(asyncio.to_thread(_tidy, target, repository, int(seconds)))
-    return await asyncio.to_thread(_wanted_directory, target, repository, commit)
+    return commit, int(seconds)
 
 
 def _tidy(target: Path, repository: GitRepository, seconds: int) -> None:
-    """Remove each `.git`, and set file times to the commit's for reproducibility."""
+    """Remove each `.git`. For reproducibility, files get root and the commit's time."""
     waiting = [target]
     while waiting:
         path = waiting.pop()
@@ -163,6 +166,7 @@ def _tidy(target: Path, repository: GitRepository, seconds: int) -> None:
                     remove_tree(path / ".git")
                 (path / ".git").unlink(missing_ok=True)  # a submodule's is a file
             waiting += path.iterdir()
+        os.lchown(path, 0, 0)
         os.utime(path, (seconds, seconds), follow_symlinks=False)
 
 
@@ -182,24 +186,12 @@ def _wanted_directory(target: Path, repository: GitRepository, commit: str) -> C
         os.close(descriptor)
 
 
-async def _git(directory: Path, environment: Mapping[str, str], *command: str) -> str:
-    async with child_process(
-        *("git", "-c", "core.hooksPath=/dev/null", "-c", "protocol.file.allow=never"),
-        *command,
-        cwd=directory,
-        stdin=asyncio.subprocess.DEVNULL,
-        stdout=asyncio.subprocess.PIPE,
-        stderr=asyncio.subprocess.PIPE,
-        umask=0o022,  # files get the modes 644 and 755
-        env={"PATH": os.environ["PATH"], **_ENVIRONMENT, **environment},
-    ) as git:
-        try:
-            async with asyncio.timeout(_TIMEOUT_SECONDS):
-                stdout, stderr = await git.communicate()
-        except TimeoutError as error:
-            reason = f"the repository did not respond within {_TIMEOUT_SECONDS:.0f} s"
-            raise InvalidArgument(reason) from error
-    if git.returncode != 0:
-        reason = mask_passwords(stderr.decode(errors="replace").strip())
-        raise InvalidArgument(f"error fetching: {reason}")
-    return stdout.decode(errors="replace")
+async def _git(
+    directory: Path, environment: Mapping[str, str], launcher: Sequence[str], *words: str
+) -> str:
+    try:
+        async with asyncio.timeout(_TIMEOUT_SECONDS):
+            return await run_git(directory, environment, *words, launcher=launcher)
+    except TimeoutError as error:
+        reason = f"the repository did not respond within {_TIMEOUT_SECONDS:.0f} s"
+        raise InvalidArgument(reason) from error

@@ -5,6 +5,7 @@ import threading
 from collections.abc import Iterator
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from typing_extensions import override
@@ -13,6 +14,7 @@ from agent.build.builder import http_sources
 from agent.build.builder.build_client import NoBuildClient
 from agent.build.builder.git_context import GitRepository, check_out
 from agent.build.builder.source_credentials import git_authorization, http_authorization
+from shoal.common.linux.process_files import process_file
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 
 pytestmark = pytest.mark.root
@@ -108,3 +110,22 @@ async def test_credentials_in_url_are_not_kept_in_git_directory(
     files = [path for path in (found.root / ".git").rglob("*") if path.is_file()]
     assert files
     assert not [path for path in files if b"x-access-token" in path.read_bytes()]
+
+
+async def test_git_runs_without_privileges_and_root_gets_the_files(
+    server: str, tmp_path: Path
+) -> None:
+    users = []
+
+    def note_users(*_: object) -> None:
+        commands = [path for path in Path("/proc").glob("[0-9]*") if server in command_of(path)]
+        users.extend(path.stat().st_uid for path in commands)
+
+    def command_of(process: Path) -> str:
+        return process_file(int(process.name), "cmdline")
+
+    with patch.object(SimpleHTTPRequestHandler, "log_message", note_users):
+        repository = GitRepository(address=f"{server}/x.git")
+        found = await check_out(repository, tmp_path / "a", Secrets(GIT_AUTH_TOKEN="t"))
+    assert set(users) == {65534}
+    assert {path.stat().st_uid for path in (found.root, found.root / "file")} == {0}
