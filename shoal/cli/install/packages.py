@@ -24,9 +24,15 @@ from shoal.model.ingress.floating_ip import INSTALL_COMMAND
 HOST_PACKAGES = (
     *("runc", "crun", "conmon", "tini", "nftables", "iproute2", "procps", "mount"),
     *("ca-certificates", "wireguard-tools", "wireguard-go", "zstd", "restic", "keepalived"),
+    *("git", "openssh-client"),
 )
 """Packages that every host needs; also the Debian package's dependencies."""
 
+_ONLY_FOR = {
+    "keepalived": "a floating IP",
+    "git": "a deploy from git",
+    "openssh-client": "a deploy from git",
+}
 _SERVICES = {
     "etcd-server": "etcd",
     "keepalived": "keepalived",
@@ -48,13 +54,12 @@ def package_steps(extra: Sequence[str]) -> Iterator[Step]:
         )
         return
     installed = _installed()
-    is_optional = "keepalived" not in extra
-    if is_optional and find_keepalived():  # it may be built from source, with its own unit
+    optional = _ONLY_FOR.keys() - extra
+    if "keepalived" in optional and find_keepalived():  # from source, it has its own unit
         installed.add("keepalived")
     if missing := [name for name in dict.fromkeys(wanted) if name not in installed]:
         text = f"install these packages without starting their services: {' '.join(missing)}"
-        may_lack = is_optional and "keepalived" in missing
-        yield Step(text, partial(_install_needed if may_lack else install_packages, missing))
+        yield Step(text, partial(_install_needed, missing, sorted(optional & {*missing})))
     if shutil.which("docker") is None and not own_program("docker").exists():
         yield Step(f"unpack the docker CLI (no daemon) as {own_program('docker')}", _get_docker)
 
@@ -70,18 +75,24 @@ def _installed() -> set[str]:
     return {name for row in rows if row[:1] == ["installed"] for name in row[1:]}
 
 
-def _install_needed(packages: Sequence[str]) -> None:
-    """Go on without keepalived, so that a host without a package mirror can be upgraded."""
+def _install_needed(packages: Sequence[str], optional: Sequence[str]) -> None:
+    """Go on without `optional`, so that a host without a package mirror can be upgraded."""
     try:
         install_packages(packages)
     except FailedPrecondition:
-        if needed := [name for name in packages if name != "keepalived"]:
+        if not optional:
+            raise
+        if needed := [name for name in packages if name not in optional]:
             install_packages(needed)
-        print(
-            "shoal: apt-get could not install keepalived, which only a floating IP needs."
-            f" Before you use one, run `{INSTALL_COMMAND}`",
-            file=sys.stderr,
-        )
+        for name in optional:
+            command = (
+                INSTALL_COMMAND if name == "keepalived" else f"sudo apt-get install {name}"
+            )
+            print(
+                f"shoal: apt-get could not install {name}, which only {_ONLY_FOR[name]} needs."
+                f" Before you use one, run `{command}`",
+                file=sys.stderr,
+            )
 
 
 def install_packages(packages: Sequence[str]) -> None:

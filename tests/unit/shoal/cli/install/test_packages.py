@@ -64,3 +64,10 @@ def test_keepalived_from_another_source_keeps_its_unit(apt: Apt, monkeypatch) ->
     monkeypatch.setattr(packages, "find_keepalived", lambda: Path("/usr/local/sbin/keepalived"))
     install()
     assert "keepalived" not in apt.installed
+
+
+def test_installation_goes_on_without_git(apt: Apt, capsys) -> None:
+    apt.installed -= {"git", "openssh-client"}
+    apt.unavailable = {"git", "openssh-client", "keepalived"}
+    install()
+    assert "git, which only a deploy from git needs" in capsys.readouterr().err
