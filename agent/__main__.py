@@ -47,6 +47,7 @@ from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.engine import Engine, EngineSettings
 from agent.engine.grace_periods import grace_at_shutdown
 from agent.floating_ip.controller import await_handover
+from agent.git.leftovers import remove_git_jobs
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
@@ -289,6 +290,7 @@ async def _adopt_containers(
     await engine.adopt()
     await replication.restore()
     await remove_leftovers(engine)
+    await remove_git_jobs(engine)
     try:
         await remove_test_objects(engine, images)
     except (ClusterError, OSError) as error:  # the next self-test tries again

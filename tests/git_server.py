@@ -132,7 +132,7 @@ class GitServer:
         self.ssh_port = self.https_port = 0
         self._namespace = namespace
         self._running = ExitStack()
-        authority = TlsAuthority(place / "tls")
+        authority = TlsAuthority(place / place.name)  # the CAs of two servers need two names
         self.ca = authority.file
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self._tls.load_cert_chain(*authority.sign("git", address=address))

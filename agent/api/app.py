@@ -91,6 +91,7 @@ def build(
     )
     router.bind_lazily("builder", builds.load)
     router.bind_lazily("volume jobs", partial(_load_jobs, engine, images, gateway, tunnels))
+    router.bind_lazily("git jobs", partial(_load_git_jobs, engine, clock))
     router.bind_lazily("traffic", partial(_load_traffic, engine, clock))
     router.bind_lazily("review files", partial(_load_review_files, engine, images, builds))
     router.bind_lazily("self-test", partial(_load_self_test, engine, images, clock))
@@ -107,6 +108,13 @@ async def _load_jobs(
     from agent.engine.backups.jobs import VolumeJobs
 
     return (VolumeJobHandlers(VolumeJobs(engine, images, gateway.node_images, tunnels)),)
+
+
+async def _load_git_jobs(engine: Engine, clock: Clock) -> tuple[object, ...]:
+    await import_in_thread("agent.api.git_jobs")
+    from agent.api.git_jobs import GitJobHandlers
+
+    return (GitJobHandlers(engine, clock),)
 
 
 async def _load_traffic(engine: Engine, clock: Clock) -> tuple[object, ...]:

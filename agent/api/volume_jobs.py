@@ -7,20 +7,14 @@ from contextlib import asynccontextmanager
 import structlog
 from aiohttp import web
 
+from agent.api.heartbeats import heartbeats
 from agent.engine.backups.jobs import VolumeJobs
-from shoal.common.aio.waiting import wait_for_event
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
-from shoal.model.errors import ClusterError, first_of
-from shoal.model.volume_jobs import (
-    HEARTBEAT_SECONDS,
-    BackupJob,
-    JobEvent,
-    RestoreJob,
-    RestoreTestJob,
-)
+from shoal.model.errors import ClusterError
+from shoal.model.volume_jobs import BackupJob, JobEvent, RestoreJob, RestoreTestJob
 
 _log = structlog.get_logger(__name__)
 
@@ -31,18 +25,14 @@ class _Events:
     def __init__(self, stream: Stream) -> None:
         self.stream = stream
         self._step = "starting"
-        self._changed = asyncio.Event()
+        self.changed = asyncio.Event()
 
     def report(self, step: str) -> None:
         self._step = step
-        self._changed.set()
+        self.changed.set()
 
-    async def send_steps(self) -> None:
-        """Send each step, and repeat it: then each side notices if the other is gone."""
-        while True:
-            self._changed.clear()
-            await self.stream.json(JobEvent(step=self._step))
-            await wait_for_event(self._changed, HEARTBEAT_SECONDS)
+    def event(self) -> JobEvent:
+        return JobEvent(step=self._step)
 
 
 class VolumeJobHandlers:
@@ -91,14 +81,11 @@ class VolumeJobHandlers:
 async def _reporting(events: _Events, volume: str) -> AsyncIterator[None]:
     """Send a job's steps during the block, and then its error, if any."""
     try:
-        async with asyncio.TaskGroup() as group:
-            sending = group.create_task(events.send_steps(), name="steps of a volume job")
+        async with heartbeats(events.stream, events.event, events.changed):
             yield
-            sending.cancel()
-    except ExceptionGroup as failures:
-        error = first_of(failures)
-        if isinstance(error, ConnectionError) or not isinstance(error, ClusterError | OSError):
-            raise error from error.__cause__
+    except ConnectionError:
+        raise
+    except (ClusterError, OSError) as error:
         # The message may quote rows of the database, so only the manager's client gets it.
         _log.warning("backup or restore failed", volume=volume, error=type(error).__name__)
         await events.stream.json(JobEvent(error=printable(str(error))))

@@ -121,6 +121,7 @@ class Engine:
         self._clock = clock
         self._stack = AsyncExitStack()
         self.runtime = runtime
+        self.host_features = settings.host_features
         self.machine = settings.host_features.machine
         self.volumes = volumes
         self.seeder = Seeder(volumes)

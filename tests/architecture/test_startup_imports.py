@@ -10,6 +10,7 @@ _IMPORTED_AT_FIRST_USE = {
         "agent.api.build.handlers",
         "agent.api.self_test",
         "agent.api.traffic",
+        "agent.api.git_jobs",
         "agent.api.volume_jobs",
         "agent.replication.node_copies",
         "importlib.resources",

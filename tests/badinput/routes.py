@@ -261,6 +261,9 @@ _JOB = {"Volume": "nosuch", "Access": {"Tunnel": "a", "Token": "a", "Key": "a"}}
 _OF_AGENT = _VOLUME_ROUTES | {
     shoal_routes.MACHINE_REBOOT: Example(body={"BootID": "another"}),
     git_routes.REVIEW_FILES_REMOVE: Example(body={"Digests": ["sha256:0"]}),
+    git_routes.GIT_JOB: Example(
+        body={"remote": {"url": "none"}, "work": {"type": "list"}}, skip=("body",)
+    ),
     shoal_routes.JOB_BACK_UP: Example(body=_JOB),
     shoal_routes.JOB_STAGE: Example(body={**_JOB, "Snapshot": "none"}),
     shoal_routes.JOB_TEST: Example(body={"Restore": {**_JOB, "Snapshot": "none"}}),

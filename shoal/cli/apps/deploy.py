@@ -64,8 +64,10 @@ class Caller:
     def adapt(self, project: Project) -> Project:
         return project
 
-    def rollout(self, client: Client, app: str, options: DeployOptions) -> RolloutClient:
-        return RolloutClient(client, app, yes=options.yes)
+    def rollout(
+        self, client: Client, project: Project, options: DeployOptions
+    ) -> RolloutClient:
+        return RolloutClient(client, project.name, yes=options.yes)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -190,7 +192,7 @@ async def deploy_folder(
             project = await asyncio.to_thread(review.adapt, project) if review else project
         if options.dry_run:
             return await _dry_run(client, project, options)
-        rollout = caller.rollout(client, project.name, options)
+        rollout = caller.rollout(client, project, options)
         if not options.watch:
             async with review.claimed(rollout) if review else nullcontext():
                 return await _deploy(rollout, project, options, visit)

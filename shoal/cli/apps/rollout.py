@@ -85,7 +85,7 @@ class RolloutClient:
         self.has_begun = False
         self.is_stored = False
         self.warnings: list[str] = []
-        self.outcome: Verdict | ClusterError | None = None
+        self.outcome: Verdict | ClusterError = Unavailable("the rollout has not ended")
         self.request_id = ""
         self.confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()

@@ -8,16 +8,23 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
-from typing import NamedTuple
+
+from msgspec import Struct
 
 from shoal.model.errors import InvalidArgument
 
 
-class Checkout(NamedTuple):
-    """A checked-out commit, and those of its files that only stand in for one in Git LFS."""
+class Checkout(Struct, frozen=True):
+    """A checked-out commit.
+
+    Attributes:
+        lfs_pointers: the files that only stand in for one in Git LFS.
+        read: collects the paths that are checked.
+    """
 
     root: Path
     lfs_pointers: tuple[Path, ...] = ()
+    read: set[Path] = set()
 
 
 _current: ContextVar[Checkout | None] = ContextVar("checkout", default=None)
@@ -45,6 +52,7 @@ def check_readable(
     """
     if (checkout := _current.get()) is None:
         return
+    checkout.read.add(path)
     real = Path(os.path.realpath(path))
     if not real.is_relative_to(checkout.root):
         raise InvalidArgument(

@@ -3,17 +3,18 @@
 import posixpath
 import re
 from typing import NamedTuple
+from urllib.parse import unquote
 
 from shoal.model.errors import InvalidArgument
 
 _USER = r"(?:(?P<user>\w[\w.+%~-]*)@)?"
 _HOST = r"(?P<host>\w[\w.-]*|\[[0-9a-fA-F:.]+\])"
 _URL = re.compile(
-    rf"(?P<scheme>ssh|https?)://{_USER}{_HOST}(?::(?P<port>\d{{1,5}}))?(?P<path>/[^?#]+)",
+    rf"(?P<scheme>ssh|https?|git)://{_USER}{_HOST}(?::(?P<port>\d{{1,5}}))?(?P<path>/[^?#]+)",
     re.ASCII,
 )
 _SCP_FORM = re.compile(rf"{_USER}{_HOST}:(?!//)(?P<path>[^:-].*)", re.ASCII)
-_PORTS = {"ssh": 22, "http": 80, "https": 443}
+_PORTS = {"ssh": 22, "http": 80, "https": 443, "git": 9418}
 
 
 class Server(NamedTuple):
@@ -44,9 +45,9 @@ class Address(NamedTuple):
 
 
 def parse_address(url: str) -> Address:
-    """Read an SSH or HTTP(S) URL. The error does not quote it, as it may have a password."""
+    """Read an SSH, HTTP(S) or git URL. The error does not quote it: it may have a password."""
     found = _URL.fullmatch(url) or _SCP_FORM.fullmatch(url)
-    if found is None or not url.isprintable():
+    if found is None or not url.isprintable() or _hides_host(found):
         raise InvalidArgument(
             "a repository's URL must be git@HOST:PATH, ssh://git@HOST[:PORT]/PATH or"
             " https://HOST[:PORT]/PATH, without a password"
@@ -54,3 +55,9 @@ def parse_address(url: str) -> Address:
     scheme, port = found.groupdict().get("scheme", "ssh"), found.groupdict().get("port")
     server = Server(scheme, found["host"].strip("[]").lower(), int(port or _PORTS[scheme]))
     return Address(url, server, found["user"] or "", found["path"])
+
+
+def _hides_host(found: re.Match[str]) -> bool:
+    """Git decodes other URLs before it splits them, and takes any `@[` for the host's start."""
+    is_ssh = not found.string.startswith(("http://", "https://"))
+    return is_ssh and ("%" in (found["user"] or "") or "@[" in unquote(found["path"]))

@@ -10,6 +10,7 @@ from shoal.model.git.addresses import parse_address
     ("url", "server"),
     [
         ("git@Example.com:acme/shop.git", ("ssh", "example.com", 22)),
+        ("git://host/shop", ("git", "host", 9418)),
         ("nas:/srv/shop", ("ssh", "nas", 22)),
         ("git@host:2222/shop.git", ("ssh", "host", 22)),
         ("ssh://git@[2001:db8::1]:2222/~me/shop", ("ssh", "2001:db8::1", 2222)),
@@ -24,10 +25,11 @@ def test_address_names_its_server(url, server):
 @pytest.mark.parametrize(
     "url",
     [
-        *("", "/srv/shop.git", "./a:b", "file:///srv/shop", "git://host/shop", "ext::true"),
+        *("", "/srv/shop.git", "./a:b", "file:///srv/shop", "ftp://host/shop", "ext::true"),
         *("--upload-pack=true", "-oProxyCommand=true:a", "ssh://-oX/a", "ssh://-u@host/a"),
         *("host:--option", "host:", "https://host", "https://me:hunter2@host/a", "h:a\nb"),
         *("https://one\\@other/a", "https://one#@other/a", "ssh://a%40b/c", "fd::0"),
+        *("ssh://host/a@[other]/b", "ssh://host/a%40%5Bother%5D/b", "ssh://other%2F@host/a"),
     ],
 )
 def test_other_urls_are_refused_without_being_quoted(url):

@@ -1,0 +1,32 @@
+"""The response of a job that a manager has requested."""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+
+from shoal.common.aio.waiting import wait_for_event
+from shoal.common.engine_http.call import Stream
+from shoal.model.errors import first_of
+from shoal.model.volume_jobs import HEARTBEAT_SECONDS
+
+
+@asynccontextmanager
+async def heartbeats(
+    stream: Stream, event: Callable[[], object], changed: asyncio.Event
+) -> AsyncIterator[None]:
+    """Send `event()` at each change, and regularly: each side notices if the other is gone."""
+
+    async def send() -> None:
+        while True:
+            changed.clear()
+            await stream.json(event())
+            await wait_for_event(changed, HEARTBEAT_SECONDS)
+
+    try:
+        async with asyncio.TaskGroup() as group:
+            sending = group.create_task(send(), name="events of a job")
+            yield
+            sending.cancel()
+    except ExceptionGroup as failures:
+        error = first_of(failures)
+        raise error from error.__cause__

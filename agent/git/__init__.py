@@ -1,0 +1,1 @@
+"""Runs the leader's git jobs, each in a container without privileges."""

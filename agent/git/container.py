@@ -1,0 +1,121 @@
+"""The container of a git job: an empty root with the host's programs, and scratch space."""
+
+import os
+import platform
+import ssl
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+import proto
+import shoal
+from agent.engine.limits import without_unsupported
+from agent.git.leftovers import JobPlace
+from agent.ingress.host_mounts import library_mounts
+from agent.runtime.oci.bundle import oci_config
+from agent.runtime.oci.request import ContainerRequest, ResolvedMount, User
+from agent.runtime.oci.seccomp import compile_profile, default_profile
+from shoal.common.git.program import NOBODY
+from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
+from shoal.common.outbound.proxies import bypasses_proxy, proxy_variable
+from shoal.common.outbound.sandbox_uplink import NO_UPLINK
+from shoal.model.container import ContainerConfig, HostConfig
+from shoal.model.errors import FailedPrecondition
+from shoal.model.git import limits
+from shoal.model.git.addresses import Server
+
+_SCRATCH = "/git"
+"""The checkout is below it. Changing it would change `${PWD}`, and so restart services."""
+_CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
+_GIT, _SSH = ("/usr/bin/git",), ("/usr/bin/ssh", "/usr/bin/ssh-keyscan")
+_HOST_PATHS = (
+    *(*_GIT, *_SSH, "/bin/sh", "/usr/libexec/git-core"),
+    *("/etc/ld.so.cache", "/etc/hosts", "/etc/resolv.conf", "/etc/gai.conf"),
+)
+_START = (
+    "import sys; sys.path += '/code', '/libraries';"
+    " from shoal.cli.git_job.program import main; main()"
+)
+_HOST_CONFIG = HostConfig(
+    network_mode="host",
+    ipc_mode="none",
+    readonly_rootfs=True,
+    cap_drop=("ALL",),
+    security_opt=("no-new-privileges",),
+    memory=limits.MEMORY_BYTES,
+    memory_swap=limits.MEMORY_BYTES,
+    pids_limit=limits.PROCESSES,
+    oom_score_adj=1000,  # a small host loses the job, not its store or its apps
+    tmpfs={
+        _SCRATCH: f"size={limits.SCRATCH_BYTES},nr_inodes={limits.SCRATCH_FILES},mode=1777",
+        "/tmp": "size=16m,mode=1777",  # noqa: S108 - the container's own
+    },
+)
+
+
+def prepare_container(place: JobPlace, server: Server) -> dict[str, Any]:
+    """Create the container's root, and return its OCI configuration. Blocking."""
+    if not all(map(os.path.exists, _GIT + _SSH if server.scheme == "ssh" else _GIT)):
+        raise FailedPrecondition(
+            f"the manager {platform.node()} lacks git or ssh: run `sudo apt-get install git"
+            " openssh-client` on every manager"
+        )
+    root = place.directory / "root"
+    place.directory.mkdir(mode=0o700, parents=True)
+    (root / "etc").mkdir(parents=True)
+    (root / "etc/passwd").write_text(f"nobody:x:{NOBODY}:{NOBODY}::/nonexistent:/bin/sh\n")
+    for path in (root, root / "etc", root / "etc/passwd"):  # ssh needs its user's entry
+        path.chmod(0o755)
+    features, python = place.engine.host_features, os.path.realpath(sys.executable)
+    host, _ = without_unsupported(_HOST_CONFIG, features.machine)
+    apparmor = features.machine.apparmor
+    request = ContainerRequest(
+        id=place.id,
+        config=ContainerConfig(
+            cmd=(python, "-I", "-S", "-X", "utf8", "-c", _START),
+            env=tuple(f"{name}={text}" for name, text in _variables(server).items() if text),
+            working_dir=_SCRATCH,
+        ),
+        host=host,
+        rootfs=str(root),
+        cgroup=place.cgroup,
+        user=User(uid=NOBODY, gid=NOBODY, home="/nonexistent"),
+        hostname="shoal-git",
+        mounts=tuple(
+            ResolvedMount(source=str(source), target=target, read_only=True, recursive=False)
+            for source, target in _mounts(python)
+        ),
+        cgroup_v2=features.cgroup_v2,
+        in_user_namespace=IN_USER_NAMESPACE,
+        seccomp=compile_profile(default_profile(), (), platform.machine()),
+        apparmor_profile=apparmor.profile_for(host) if apparmor else "",
+    )
+    return oci_config(request)
+
+
+def _mounts(python: str) -> Iterator[tuple[str | Path, str]]:
+    """Yield sources and targets. Of a checkout, only Python packages are among them."""
+    for mount in library_mounts(
+        python, f"{os.path.realpath(sys.base_prefix)}/lib", *_HOST_PATHS
+    ):
+        yield mount.source, mount.target
+    for package in (shoal, proto):
+        yield os.path.realpath(package.__path__[0]), f"/code/{package.__name__}"
+    yield Path(msgspec.__file__).resolve().parents[1], "/libraries"
+    if certificates := ssl.get_default_verify_paths().cafile:
+        yield os.path.realpath(certificates), _CERTIFICATES
+
+
+def _variables(server: Server) -> dict[str, str]:
+    names = ("http_proxy", "https_proxy", "no_proxy")
+    variables = {name: proxy_variable(name, os.environ) for name in names}
+    if bypasses_proxy(server.host, server.port, variables["no_proxy"]):  # git has fewer rules
+        variables["no_proxy"] = ",".join(filter(None, (server.host, variables["no_proxy"])))
+    has_certificates = ssl.get_default_verify_paths().cafile is not None
+    return variables | {
+        "SSL_CERT_FILE": _CERTIFICATES * has_certificates,
+        NO_UPLINK: os.environ.get(NO_UPLINK, ""),
+    }
