@@ -92,6 +92,9 @@ class Reviews:
     async def call(self, _method, _path, _kind, body):
         return await claim_review(self.app.operations, "shop", body, self.app.clock.now())
 
+    async def get(self, _path, _kind):
+        return []
+
     async def project(self, compose, request, files=None, tracked=(), shell=None):
         with tempfile.TemporaryDirectory() as folder:
             for name, text in {"compose.yaml": compose, **(files or {})}.items():
