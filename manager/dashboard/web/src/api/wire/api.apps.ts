@@ -12,6 +12,8 @@ export interface AppRemoval {
   SourceNote?: string;
   VolumeNotes?: Record<string, string>;
   IsIncomplete?: boolean;
+  IsReview?: boolean;
+  KeptReviews?: string[];
 }
 
 export interface DeployEvent {
@@ -49,6 +51,7 @@ export interface AppStatus {
   Version?: number;
   Services?: ServiceStatus[];
   Behind?: string[];
+  Review?: ReviewStatus | null;
 }
 
 export interface ServiceStatus {
@@ -111,6 +114,16 @@ export interface ScalingEvent {
   Before: number;
   After: number;
   Reason: string;
+}
+
+export interface ReviewStatus {
+  Name: string;
+  App: string;
+  Of: string;
+  Domain: string;
+  Urls: string[];
+  Expires: string | null;
+  IsEnding: boolean;
 }
 
 export interface ServiceFailure {
