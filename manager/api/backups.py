@@ -127,7 +127,7 @@ class BackupHandlers:
             lambda source: self._backups.times_at(source),
         )
 
-    async def _relay(self, call: Call, body: Struct | None) -> web.Response | None:
+    async def _relay(self, call: Call, body: Struct | None) -> web.StreamResponse | None:
         return await relay_to_leader(self._backend, call, body)
 
     def _changed(self, call: Call, risk: str, *notes: str) -> web.StreamResponse:

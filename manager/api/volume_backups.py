@@ -218,7 +218,7 @@ class VolumeBackupHandlers:
 
     async def _relay(
         self, call: Call, body: VolumeSelection | BackupSource | RestoreRequest | None
-    ) -> web.Response | None:
+    ) -> web.StreamResponse | None:
         await self._check_leader()
         return await relay_to_leader(self._backend, call, body)
 
