@@ -24,9 +24,9 @@ _DROP_PRIVILEGES = (
     f'mount -n --bind .. {_WORK}; cd "{_WORK}/${{PWD##*/}}"; exec setpriv --no-new-privs'
     f' --reuid={NOBODY} --regid={NOBODY} --clear-groups "$@"'
 )
-_AS_NOBODY = ("unshare", "--mount", "sh", "-ec", _DROP_PRIVILEGES, "git")
+_AS_NOBODY = ("unshare", "--mount", "--propagation=slave", "sh", "-ec", _DROP_PRIVILEGES, "git")
 """Runs a command without privileges. It gets the parent of its working directory as `_WORK`,
-because only root may enter the data directory.
+because only root may enter the data directory. As a slave, the namespace keeps no volume busy.
 """
 _SSH = (
     "ssh -F /dev/null -o BatchMode=yes -o IdentityFile=none -o LogLevel=ERROR"
