@@ -3,8 +3,10 @@
 import os
 import platform
 import ssl
+import stat
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -63,12 +65,15 @@ def prepare_container(place: JobPlace, server: Server) -> dict[str, Any]:
             f"the manager {platform.node()} lacks git or ssh: run `sudo apt-get install git"
             " openssh-client` on every manager"
         )
+    for code in (shoal.__file__, msgspec.__file__):
+        if not os.stat(code).st_mode & stat.S_IROTH:
+            raise FailedPrecondition(
+                f"git jobs run as nobody, who cannot read {code} on {platform.node()}: run"
+                f" `sudo chmod -R o+rX {Path(code).parents[1]}` there"
+            )
     root = place.directory / "root"
     place.directory.mkdir(mode=0o700, parents=True)
-    (root / "etc").mkdir(parents=True)
-    (root / "etc/passwd").write_text(f"nobody:x:{NOBODY}:{NOBODY}::/nonexistent:/bin/sh\n")
-    for path in (root, root / "etc", root / "etc/passwd"):  # ssh needs its user's entry
-        path.chmod(0o755)
+    _fill_root(root)
     features, python = place.engine.host_features, os.path.realpath(sys.executable)
     host, _ = without_unsupported(_HOST_CONFIG, features.machine)
     apparmor = features.machine.apparmor
@@ -96,6 +101,18 @@ def prepare_container(place: JobPlace, server: Server) -> dict[str, Any]:
     return oci_config(request)
 
 
+def _fill_root(root: Path) -> None:
+    """Write the user's entry, which ssh needs, and the CAs that the agent trusts."""
+    bundle, trusted = root / _CERTIFICATES[1:], ssl.get_default_verify_paths().cafile
+    bundle.parent.mkdir(parents=True)
+    with suppress(FileNotFoundError):  # a host without public CAs
+        bundle.write_bytes(Path(trusted or _CERTIFICATES).read_bytes())
+    bundle.touch()
+    (root / "etc/passwd").write_text(f"nobody:x:{NOBODY}:{NOBODY}::/nonexistent:/bin/sh\n")
+    for path in (root, *root.rglob("*")):
+        path.chmod(0o755)
+
+
 def _mounts(python: str) -> Iterator[tuple[str | Path, str]]:
     """Yield sources and targets. Of a checkout, only Python packages are among them."""
     for mount in library_mounts(
@@ -105,8 +122,6 @@ def _mounts(python: str) -> Iterator[tuple[str | Path, str]]:
     for package in (shoal, proto):
         yield os.path.realpath(package.__path__[0]), f"/code/{package.__name__}"
     yield Path(msgspec.__file__).resolve().parents[1], "/libraries"
-    if certificates := ssl.get_default_verify_paths().cafile:
-        yield os.path.realpath(certificates), _CERTIFICATES
 
 
 def _variables(server: Server) -> dict[str, str]:
@@ -114,8 +129,7 @@ def _variables(server: Server) -> dict[str, str]:
     variables = {name: proxy_variable(name, os.environ) for name in names}
     if bypasses_proxy(server.host, server.port, variables["no_proxy"]):  # git has fewer rules
         variables["no_proxy"] = ",".join(filter(None, (server.host, variables["no_proxy"])))
-    has_certificates = ssl.get_default_verify_paths().cafile is not None
     return variables | {
-        "SSL_CERT_FILE": _CERTIFICATES * has_certificates,
+        "SSL_CERT_FILE": _CERTIFICATES,
         NO_UPLINK: os.environ.get(NO_UPLINK, ""),
     }

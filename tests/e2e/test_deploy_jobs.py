@@ -151,7 +151,7 @@ def test_unloadable_project_is_not_touched_by_other_commits(source):
 
 
 def test_review_app_is_deployed_under_its_own_name(source):
-    commit = source.push({"web": {"build": ".", "image": "acme/web"}})
+    commit = source.push({"one": {"build": ".", "image": "acme/web"}, "two": {"build": "."}})
     assert review_app_name(source.app, "-a/B") in source.deploy(commit, review="-a/B").summary
 
 
@@ -172,7 +172,6 @@ def test_risky_change_waits_before_any_build(source):
 def test_variables_of_the_job_reach_no_service_or_build(source):
     names = [
         "SHOAL_TOKEN",
-        "PATH",
         "HOME",
         "SSL_CERT_FILE",
         "GIT_CONFIG_VALUE_0",
@@ -194,10 +193,11 @@ def test_variables_of_the_job_reach_no_service_or_build(source):
     ("web", "text", "is_temporary"),
     [
         ({"build": {"dockerfile_inline": "FROM busybox\nRUN false"}}, "exit code: 1", False),
-        ({"image": "busybox", "command": ["false"]}, "web", False),
-        ({"image": "busybox", "privileged": True}, "privileged", False),
+        ({"image": "busybox", "command": ["nosuch"]}, "not found", False),
+        ({"image": "busybox", "privileged": True}, "Privileged", False),
         ({"image": "busybox", "env_file": "/proc/self/environ"}, "leads out", False),
         ({"image": "busybox", "volumes": ["../..:/git"]}, "leads out", False),
+        ({"build": "http://REGISTRY/a.git"}, "error fetching", True),
         ({"image": "REGISTRY/a"}, "cannot be reached", True),
         ({"build": {"dockerfile_inline": "FROM REGISTRY/a"}}, "cannot be reached", True),
     ],

@@ -49,6 +49,7 @@ from shoal.model.git.jobs import (
 _NOT_REACHED = re.compile(
     r"registry \S+ (cannot be reached|limits requests)|: no response within \d+ s"
     r"|the connection to the cluster was lost"
+    r"|error fetching: .*(Failed to connect|Could not resolve host|Connection timed out)"
 )
 """Builds and plans report these failures only as text."""
 

@@ -30,6 +30,7 @@ from shoal.model.git.jobs import (
 )
 from tests.contract.oci_programs import program, states
 from tests.e2e.cluster import eventually
+from tests.http_receiver import http_receiver
 from tests.integration.git.test_fetch import over_https, over_ssh, server
 
 __all__ = ["program", "server"]
@@ -161,6 +162,29 @@ async def test_next_agent_removes_the_container(agent, is_started):
             await engine.runtime.start(place.id)
     async with agent() as engine:
         await remove_git_jobs(engine)
+
+
+@pytest.mark.release
+async def test_job_uses_the_agents_cas_and_proxy(agent, server, monkeypatch):
+    shop = server.create("shop", is_public=True)
+    server.ca.chmod(0o600)
+    monkeypatch.setenv("SSL_CERT_FILE", str(server.ca))
+    with http_receiver() as proxy:
+        for name in ("HTTP_PROXY", "HTTPS_PROXY"):
+            monkeypatch.setenv(name, proxy.url)
+        async with agent() as engine:
+            direct = await run(engine, Remote(url=shop.https_url), ListBranches())
+            await run(engine, Remote(url="http://git.invalid/a.git"), ListBranches())
+    assert direct.result == Branches({})
+    assert proxy.requests[0].path.startswith("http://git.invalid/a.git/info/refs")
+
+
+async def test_code_that_only_root_can_read_is_reported(agent, tmp_path, monkeypatch):
+    (tmp_path / "private.py").touch(0o600)
+    monkeypatch.setattr(container.shoal, "__file__", str(tmp_path / "private.py"))
+    async with agent() as engine:
+        event = await run(engine, Remote(url="https://127.0.0.1/a"), ListBranches())
+    assert "chmod -R o+rX" in event.result.message
 
 
 async def test_host_without_git_says_what_to_install(agent, monkeypatch):
