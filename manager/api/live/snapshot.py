@@ -91,11 +91,12 @@ async def take_picture(backend: Backend, watch: ProblemWatch, last: Picture) -> 
 
 
 def _git_apps(view: View) -> GitApps:
+    """Include the review apps that are newer than the stream, and so than its caller's apps."""
     sources = (source.app for source in view.all_keyed(GitSource))
-    reviews = view.all_keyed(ReviewApp)
+    reviews = {review.own_name: review.app for review in view.all_keyed(ReviewApp)}
     return GitApps(
         sources=tuple(filter(caller_sees, sources)),
-        reviews={one.own_name: one.app for one in reviews if caller_sees(one.own_name)},
+        reviews={own: of for own, of in reviews.items() if caller_sees(own) or caller_sees(of)},
     )
 
 

@@ -91,12 +91,14 @@ async def test_stream_names_the_sources_and_review_apps_of_the_caller(tmp_path: 
                 for app in ("blog", "shop")
             ),
             ReviewApp(id=ReviewApp.id_for("shop-a"), app="shop", name="a"),
+            ReviewApp(id=ReviewApp.id_for("blog-a"), app="blog", name="a"),
         )
         await page.until(lambda page: page.last["Git"]["Sources"])
-        assert page.last["Git"] == {"Sources": ["blog", "shop"], "Reviews": {"shop-a": "shop"}}
+        assert page.last["Git"]["Sources"] == ["blog", "shop"]
+        assert page.last["Git"]["Reviews"] == {"blog-a": "blog", "shop-a": "shop"}
         async with client.session.get(STATE, headers={CALLER: encode_caller(limited)}) as own:
             first = json.loads(await own.content.readline())
-        assert first["Git"] == {"Sources": ["blog"], "Reviews": {}}
+        assert first["Git"] == {"Sources": ["blog"], "Reviews": {"blog-a": "blog"}}
 
 
 async def test_stream_reports_revisions_of_changed_sections(tmp_path: Path) -> None:

@@ -1,5 +1,6 @@
 // The cluster state, streamed from the manager. The last known state is kept while disconnected.
 import { sleep } from "@/api/client";
+import { isLimited } from "@/api/session";
 import { follow } from "@/api/socket";
 import type {
   ClusterRow,
@@ -71,24 +72,28 @@ function apply(before: Live, change: StateChange): Live {
   };
 }
 
-/** Reads one stream until it ends, and returns the reason. */
+/** Reads one stream until it ends, and returns the reason, or "" if it is only outdated. */
 async function followOnce(signal: AbortSignal, onLine: () => void): Promise<string> {
   const silence = new AbortController();
   const watch = () => setTimeout(() => silence.abort(), SILENCE_MS);
   let watchdog = watch();
   let state = EMPTY;
+  let isOutdated = false;
   const take = (change: StateChange) => {
     clearTimeout(watchdog);
     watchdog = watch();
     onLine();
     if (!Object.keys(change).length) return;
+    // A limited user's stream has the services of only those review apps that existed when it began.
+    isOutdated ||= isLimited() && Boolean(change.Git) && !change.Reset;
+    if (isOutdated) return silence.abort();
     state = apply(change.Reset ? EMPTY : state, change);
     // After a reconnect, wait for all tasks: a partial list would close the shell of a missing task.
     if (state.complete || !live.value.complete) live.set(state);
   };
   try {
     await follow("/shoal/v1/state", take, AbortSignal.any([signal, silence.signal]));
-    return `The manager at ${location.host} is not responding.`;
+    return isOutdated ? "" : `The manager at ${location.host} is not responding.`;
   } catch (error) {
     return messageOf(error);
   } finally {
@@ -107,6 +112,7 @@ export async function keepLive(signal: AbortSignal): Promise<void> {
       failures = 0;
     });
     if (signal.aborted) return;
+    if (!reason) continue;
     live.set({ ...live.value, broken: { since, reason } });
     await sleep(RETRY_MS[failures++] ?? LONGEST_RETRY_MS);
   }

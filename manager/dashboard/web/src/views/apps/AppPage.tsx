@@ -28,24 +28,21 @@ const Backups = lazy(() => import("@/views/backups/AppBackups"));
 
 export function AppPage({ tab, ...app }: App & { tab: string }) {
   const { name, services } = app;
-  const { git } = useLive();
-  const parent = parentOf(git, name);
+  const parent = parentOf(useLive().git, name);
   const home = link("stacks", name);
   const own = {
     environment: "Environment",
     domains: "Domains",
-    ...(hasRole("deployer") && { backups: "Backups" }),
+    ...(hasRole("deployer") && !parent && { backups: "Backups" }),
   };
   const parents: [string, string][] = [["Apps", link("stacks")]];
   if (parent) parents.push([parent, link("stacks", parent)]);
-  const tabs = services.length ? tabsAfter("Services", own) : { "": "Source", environment: "Environment" };
+  const tabs = services.length ? tabsAfter("Services", own) : { "": "Summary", environment: "Environment" };
   return (
     <Page title={name} parents={parents} status={<AppState {...app} />} actions={<AppActions {...app} />}>
       <Tabs base={home} tabs={tabs} current={tab} />
 
-      {tab === "" && <Problems {...app} />}
-      {tab === "" && hasGit(git, name) && <GitCards {...app} />}
-      {tab === "" && services.length > 0 && <Summary {...app} />}
+      {tab === "" && <Summary {...app} />}
       {tab === "logs" && <Logs app={name} />}
       {tab === "charts" && <Charts app={name} />}
       {tab === "environment" && <Environment {...app} />}
@@ -58,27 +55,19 @@ export function AppPage({ tab, ...app }: App & { tab: string }) {
   );
 }
 
-/** Leaves out the warnings of deploys from git, which `GitCards` shows with their buttons. */
-function Problems({ services }: App) {
-  const problems = useLive().problems.filter(
-    ({ ID, Severity }) => !ID.startsWith("git/") || Severity !== "warning",
-  );
-  return (
-    <ProblemList
-      problems={problems.filter(({ Services }) => services.some(({ Name }) => Services.includes(Name)))}
-    />
-  );
-}
-
 function Summary({ name, services }: App) {
-  const { tasks } = useLive();
+  const { tasks, problems, git } = useLive();
+  // The source's card shows the warnings of deploys from git, with their buttons.
+  const shown = problems
+    .filter(({ Services }) => services.some(({ Name }) => Services.includes(Name)))
+    .filter(({ ID, Severity }) => !ID.startsWith("git/") || Severity !== "warning");
   const rolling = services.filter(isRollingOut);
   const own = useMemo(() => {
     const ids = new Set(services.map(({ ID }) => ID));
     return tasks.filter(({ ServiceID }) => ids.has(ServiceID));
   }, [tasks, services]);
   const scale = (service: ServiceRow) => service.Mode === "replicated" && <Scale service={service} />;
-  return (
+  const deployed = services.length > 0 && (
     <>
       <AppRollout app={name} />
       <Canaries app={name} services={services} />
@@ -99,8 +88,14 @@ function Summary({ name, services }: App) {
           changes={1}
         />
       ))}
-      <TaskMap tasks={own} />
-      <TaskTable tasks={own} />
+    </>
+  );
+  return (
+    <>
+      <ProblemList problems={shown} />
+      {hasGit(git, name) ? <GitCards name={name}>{deployed}</GitCards> : deployed}
+      {deployed && <TaskMap tasks={own} />}
+      {deployed && <TaskTable tasks={own} />}
     </>
   );
 }

@@ -1,5 +1,5 @@
 // The list of apps.
-import { link, type ViewProps } from "@/router";
+import { link, useQuery, type ViewProps } from "@/router";
 import { Ago, type Column, Page, Search, Table, useSearch } from "@/ui";
 import { Endpoints } from "@/views/services/ServiceTable";
 import { AppPage } from "./AppPage";
@@ -59,6 +59,7 @@ export default function Apps({ parts: [name, tab = ""] }: ViewProps) {
 /** Review apps are listed on their app's page, and here only in the results of a search. */
 function AppList({ apps }: { apps: App[] }) {
   const main = useMainApps();
+  const [search] = useQuery("q");
   const found = useSearch(apps, ({ name }) => name);
   const actions = (
     <>
@@ -70,7 +71,7 @@ function AppList({ apps }: { apps: App[] }) {
     <Page title="Apps" actions={actions}>
       <Table
         label="Apps"
-        rows={found.length < apps.length ? found : main}
+        rows={search ? found : main}
         columns={COLUMNS}
         rowKey={({ name }) => name}
         empty={apps.length ? "No matching apps." : <NoApps />}

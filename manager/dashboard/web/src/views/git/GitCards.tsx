@@ -1,11 +1,12 @@
 // The cards of an app that has a git source or review apps, or is a review app.
+import type { ComponentChildren } from "preact";
 import { path } from "@/api/client";
 import { useLive } from "@/api/live";
 import { type Fetched, useGet, usePolled } from "@/api/useGet";
 import type { SourceStatus } from "@/api/wire/api.git_sources";
 import type { ReviewStatus } from "@/api/wire/api.review_apps";
 import { Notice } from "@/ui";
-import { type App, parentOf, reviewCount } from "@/views/apps/summary";
+import { parentOf, reviewCount } from "@/views/apps/summary";
 import { entriesOf, ReviewApps, ReviewCard } from "./ReviewApps";
 import { sourceRoute } from "./source";
 import { SourceCard } from "./SourceCard";
@@ -16,7 +17,8 @@ const POLL_MS = 5000;
 
 const dataOf = <T,>({ data, isMissing }: Fetched<T>) => (isMissing ? undefined : data);
 
-export default function GitCards({ name }: App) {
+/** `children` come between the source and the list of review apps, which may be long. */
+export default function GitCards({ name, children }: { name: string; children: ComponentChildren }) {
   const { git, revisions } = useLive();
   const parent = parentOf(git, name);
   const app = parent ?? name;
@@ -43,6 +45,7 @@ export default function GitCards({ name }: App) {
       )}
       {parent && own && <ReviewCard of={parent} source={source} entry={own} reload={status.reload} />}
       {!parent && source && <SourceCard source={source} reload={status.reload} />}
+      {children}
       {!parent && entries.length > 0 && (
         <ReviewApps entries={entries} source={source} reload={status.reload} />
       )}

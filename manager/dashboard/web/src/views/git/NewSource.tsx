@@ -6,6 +6,7 @@ import { messageOf } from "@/format";
 import { link, navigate } from "@/router";
 import { Card, Checkbox, Field, Notice, textOf } from "@/ui";
 import { useAllApps } from "@/views/apps/RemovedApps";
+import { useApps } from "@/views/apps/summary";
 import { DomainField, EmailField } from "@/views/domains/DomainRows";
 import { VERBATIM } from "@/views/settings/fields";
 import { setSource } from "./source";
@@ -51,7 +52,8 @@ function Form({ name, onName }: Props) {
   const suggested = useRef("");
   const { Sources } = useLive().git;
   const isTaken = !sent && Sources.includes(name);
-  const exists = useAllApps().data?.some(({ Name }) => Name === name);
+  const known = [...useApps().map((app) => app.name), ...(useAllApps().data ?? []).map(({ Name }) => Name)];
+  const exists = known.includes(name);
   // The app has a page once the live state lists it.
   const hasPage = isStored && sent && Sources.includes(sent);
   useEffect(() => void (hasPage && navigate(link("stacks", sent))), [hasPage]);
