@@ -6,6 +6,7 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.apps.records.git_deploys import is_removed
+from manager.apps.records.versions import current_specs
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import capitalized, sentences
 from manager.view import View, awaits_take_over
@@ -18,6 +19,8 @@ from shoal.model.api.problems import (
     ProblemKind,
     Severity,
 )
+from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.versions import AppVersion
 from shoal.model.git.sources import GitBranch, GitSource
 from shoal.model.rollouts import AppRollout
 
@@ -111,6 +114,10 @@ def _is_caused(view: View, branch: GitBranch, problem: Problem) -> bool:
         return True
     steps = rollout.services.items()
     failed = {name for name, step in steps if rollout.is_running or step.now.failure}
+    if problem.kind is not ProblemKind.ROLLED_BACK:  # the commit must still run
+        version = view.keyed(AppVersion, f"{branch.app}/{branch.begun}")
+        specs, tried = current_specs(view, branch.app), version.services if version else {}
+        failed = {n for n in failed & specs.keys() if is_same_spec(tried.get(n), specs[n])}
     is_of_service = problem.id.startswith(("service/", "canary/", "image/"))
     return is_of_service and bool(problem.services) and failed.issuperset(problem.services)
 
@@ -123,6 +130,9 @@ def _merged(problem: Problem, caused: Sequence[Problem]) -> Problem:
         severity=worst.severity,
         reason=sentences(problem.reason, *(s for c in caused for s in (c.title, c.reason))),
         hosts=worst.hosts,
+        task_id=worst.task_id,
+        exit_code=worst.exit_code,
+        logs=problem.logs or worst.logs,
         actions=(
             *problem.actions,
             *(

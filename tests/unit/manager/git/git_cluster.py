@@ -19,10 +19,13 @@ from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.problems import Problem
 from shoal.model.audit import SHOAL, Caller
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.git.jobs import Failed
 from tests.doubles.git_jobs import URL, GitServer
 from tests.simulation.app_model.connections import connect, serving_agent
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project, simulated
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, report_abilities
+
+UNREACHED = Failed(message="git.test does not respond", is_temporary=True)
 
 
 class GitCluster:
@@ -94,6 +97,11 @@ class GitCluster:
     @property
     def tokens(self) -> list[str]:
         return [user.name for user in self.memory.all_keyed(AppUser)]
+
+
+async def deployed(cluster: GitCluster, **settings) -> None:
+    await cluster.add(**settings)
+    assert (await cluster.result(30)).state == "deployed"
 
 
 def with_git(test: Callable[..., Awaitable[None]], *given: Any) -> Callable[[], None]:

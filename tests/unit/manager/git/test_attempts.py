@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from manager.apps.status.history import history
-from manager.backup.restore import pauses
+from manager.backup.restore import pauses, separation
 from manager.backup.take_over import paused_work
 from manager.control.wait_until import wait_until
 from manager.view import is_stopped
@@ -13,7 +13,7 @@ from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.changes import Delete
 from shoal.model.errors import ClusterError, NotFound
-from shoal.model.git.jobs import Failed, ListBranches
+from shoal.model.git.jobs import ListBranches
 from shoal.model.git.sources import GitBranch, GitLog
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
@@ -25,14 +25,7 @@ from tests.simulation.outside import UnreachableAgents
 from tests.unit.manager.api.manager_api import MANAGER2
 from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.apps.canary_cluster import web
-from tests.unit.manager.git.git_cluster import GitCluster, with_git
-
-UNREACHED = Failed(message="git.test does not respond", is_temporary=True)
-
-
-async def deployed(cluster: GitCluster, **settings) -> None:
-    await cluster.add(**settings)
-    assert (await cluster.result(30)).state == "deployed"
+from tests.unit.manager.git.git_cluster import UNREACHED, GitCluster, deployed, with_git
 
 
 @with_git
@@ -125,40 +118,6 @@ async def test_newer_commit_cancels_a_build_and_supersedes_a_rollout(
     assert (await cluster.result(60)).state == "deployed"
     assert cluster.shop.versions() == {1: "deployed", 2: "superseded", 3: "deployed"}
     assert not cluster.tokens
-
-
-@with_git
-async def test_failed_commit_is_one_problem_and_waits_for_sync(cluster: GitCluster) -> None:
-    await deployed(cluster, Refresh="@hourly")
-    commit = cluster.push("crash")
-    assert (await cluster.result()).state == "failed"
-    (problem,) = await cluster.problems()
-    assert (problem.id, problem.logs[0]) == (
-        f"git/shop/{commit[:12]}",
-        f"Building {commit[:7]}",
-    )
-    assert [a.command for a in problem.actions] == [
-        "shoal git logs shop",
-        "shoal git sync shop",
-    ]
-    assert not (await cluster.problems(person("vera", "viewer")))[0].logs
-    assert not await cluster.problems(person("bob", "deployer", "blog"))
-    await asyncio.sleep(7200)
-    assert len(cluster.git.deploys) == 2
-    assert (await cluster.sync()).head.state == "deploying"
-    assert (await cluster.result()).state == "failed"
-    cluster.push("v2")
-    assert (await cluster.result()).state == "deployed"
-    assert not await cluster.problems()
-
-
-@with_git
-async def test_app_without_services_has_a_problem_for_its_users(cluster: GitCluster) -> None:
-    cluster.git.build_failure = Failed(message="there is no compose.yaml")
-    await cluster.add()
-    await asyncio.sleep(30)
-    (problem,) = await cluster.problems(person("sam", "deployer", "shop"))
-    assert problem.logs[-1] == "there is no compose.yaml"
 
 
 @with_git
@@ -296,31 +255,6 @@ async def test_first_domain_turns_the_ingress_on(cluster: GitCluster) -> None:
 
 
 @with_git
-async def test_failed_polls_are_a_problem_after_ten_minutes(cluster: GitCluster) -> None:
-    await deployed(cluster)
-    cluster.git.failure = UNREACHED
-    await asyncio.sleep(500)
-    assert (await cluster.status()).error == UNREACHED.message
-    assert not await cluster.problems()
-    cluster.elect()
-    await asyncio.sleep(200)
-    assert [problem.id for problem in await cluster.problems()] == ["git/shop/source"]
-    cluster.git.failure = None
-    assert not (await cluster.sync()).error
-    assert not await cluster.problems()
-
-
-@with_git
-async def test_deleted_branch_is_a_problem_and_removes_nothing(cluster: GitCluster) -> None:
-    await deployed(cluster)
-    cluster.push("v2", "other")
-    del cluster.git.heads["main"]
-    await asyncio.sleep(70)
-    assert "no branch main, only other" in (await cluster.problems())[0].reason
-    assert cluster.shop.images() == {"web": "v1"}
-
-
-@with_git
 async def test_followed_log_has_each_line_once_and_ends_with_the_result(
     cluster: GitCluster,
 ) -> None:
@@ -399,21 +333,6 @@ async def test_other_manager_asks_the_leader_or_else_the_store(cluster: GitClust
 
 
 @with_git
-async def test_rolled_back_canary_makes_one_problem_at_any_time(cluster: GitCluster) -> None:
-    await cluster.manager.operations.ingress.turn_on(IngressSpec())
-    visitors = cluster.group.create_task(cluster.canaries.visit())
-    cluster.push(web("v1"))
-    await deployed(cluster)
-    commit, seen = cluster.push(web("bad")), set()
-    for _ in range(200):
-        await asyncio.sleep(1)
-        seen |= {problem.id for problem in await cluster.problems()}
-    visitors.cancel()
-    assert seen == {f"git/shop/{commit[:12]}"}
-    assert "canary of shop_web was rolled back" in (await cluster.problems())[0].reason
-
-
-@with_git
 async def test_rollback_during_the_build_of_a_refresh_stays(cluster: GitCluster) -> None:
     await deployed(cluster, Refresh="@hourly")
     cluster.push("v2")
@@ -485,3 +404,24 @@ def test_commits_for_another_app_keep_the_outcome(outcome: str) -> None:
         assert (cluster.shop.versions() == versions) == (outcome == "unchanged")
 
     with_git(test)()
+
+
+@with_git
+async def test_cluster_from_a_backup_keeps_the_keys_and_no_token(cluster: GitCluster) -> None:
+    await cluster.add()
+    await asyncio.sleep(2)
+    cluster.resign()
+    memory, now, before = (
+        cluster.memory,
+        cluster.manager.clock.now(),
+        cluster.git.jobs[-1].remote,
+    )
+    for step in separation.steps(memory, separation.record_of("mark", now, None, now)):
+        await cluster.manager.write(*step(memory))
+    cluster.git.jobs.clear()
+    cluster.elect()
+    await asyncio.sleep(100)
+    assert (cluster.git.jobs, cluster.tokens) == ([], [])
+    await cluster.manager.write(*map(Delete, memory.all_keyed(PendingTakeOver)))
+    await asyncio.sleep(1)
+    assert cluster.git.jobs[0].remote == before
