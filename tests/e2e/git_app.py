@@ -21,10 +21,11 @@ EXPOSE 80
 CMD ["httpd", "-f", "-h", "/www"]
 """
 CRASHING = DOCKERFILE + "CMD echo no such table; exit 1\n"
+_QUICK = {"monitor": "1s", "order": "start-first", "failure_action": "rollback"}
 
 
 def compose(**web: Any) -> str:
-    service = {"build": ".", "init": True, "deploy": {"update_config": {"monitor": "1s"}}}
+    service = {"build": ".", "init": True, "deploy": {"update_config": _QUICK}}
     volumes = {mount.partition(":")[0]: {} for mount in web.get("volumes", ())}
     named = {name: volume for name, volume in volumes.items() if name.isalpha()}
     return json.dumps({"services": {"web": service | web}, "volumes": named})

@@ -71,7 +71,10 @@ def polled_branch(source: SourceStatus, name: str) -> BranchStatus:
         )
     if status := _branch(source, name):
         return status
-    raise NotFound(f"{source.app} follows no branch {name or source.branch} of {source.url}")
+    raise NotFound(
+        f"{source.url} has no branch {name or source.branch}, or it matches no --review of"
+        f" {source.app}: see `shoal git ls {source.app}`"
+    )
 
 
 async def await_result(

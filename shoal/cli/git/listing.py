@@ -18,7 +18,7 @@ from shoal.model.apps.records import Commit
 from shoal.model.formats.wording import ago
 
 LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
-_SUBJECT_LENGTH = 50
+_CELL_LENGTH = 60
 
 
 async def show(client: Client, arguments: argparse.Namespace) -> int:
@@ -49,12 +49,15 @@ async def show(client: Client, arguments: argparse.Namespace) -> int:
 
 def print_settings(source: SourceStatus) -> None:
     """Print what the source follows, and what the git server's admin needs."""
+    reviews = ", ".join(source.review)
     rows = [
         ("Repository", source.url),
         ("Branch", source.branch),
         ("Path", source.path),
         ("Files", ", ".join(source.files)),
-        ("Review apps", ", ".join(source.review)),
+        ("Profiles", ", ".join(source.profiles)),
+        ("Domains", ", ".join(source.domains)),
+        ("Review apps", reviews and f"{reviews}; at most {source.review_limit}"),
         ("Review domain", source.review_domain),
         ("Refresh", source.refresh),
         *(("Host key", fingerprint) for fingerprint in source.host_keys),
@@ -74,10 +77,11 @@ def print_settings(source: SourceStatus) -> None:
 
 
 def commit_text(commit: Commit) -> str:
-    subject = commit.message
-    if len(subject) > _SUBJECT_LENGTH:
-        subject = f"{subject[: _SUBJECT_LENGTH - 3]}..."
-    return printable(f"{commit.id[:7]} {subject}")
+    return printable(f"{commit.id[:7]} {_short(commit.message)}")
+
+
+def _short(text: str) -> str:
+    return text if len(text) <= _CELL_LENGTH else f"{text[: _CELL_LENGTH - 3]}..."
 
 
 def _branches(source: SourceStatus) -> Iterator[BranchStatus]:
@@ -91,8 +95,8 @@ def _rows(source: SourceStatus) -> Iterator[tuple[str, ...]]:
     if source.head is None:
         yield source.app, source.branch or "-", "-", "-", polled, "-"
     for branch in _branches(source):
-        urls = ",".join(branch.urls) or "-"
-        yield branch.app, branch.branch, branch.state, urls, polled, commit_text(branch.commit)
+        name, urls = _short(branch.branch), ",".join(branch.urls) or "-"
+        yield branch.app, name, branch.state, urls, polled, commit_text(branch.commit)
 
 
 def _remarks(source: SourceStatus) -> Iterator[tuple[str, str]]:

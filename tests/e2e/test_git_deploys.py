@@ -1,0 +1,160 @@
+"""Deploys from a real git server, on a new cluster whose ingress is still off."""
+
+import json
+import re
+from collections.abc import Iterator
+from datetime import timedelta
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from shoal.common.clock import SystemClock
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.git_app import CRASHING, GitApp, new_cluster, project
+from tests.e2e.host_registry import registry_on
+from tests.git_server import GitServer
+from tests.http_receiver import http_receiver
+
+pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
+
+
+@pytest.fixture(scope="module")
+def site(images: None) -> Iterator[tuple[Cluster, GitServer]]:
+    with new_cluster(1) as found:
+        yield found
+
+
+def test_push_goes_live_bad_push_alerts_and_branch_has_a_url_while_it_exists(site) -> None:
+    shop = GitApp(*site, "shop")
+    shop.repository.push(project("one"))
+    add = ("git", "add", "shop", shop.repository.ssh_url, "--domain=shop.test")
+    output = shop.shoal(*add, "--review=feature/*", "--review-domain=review.test")
+    assert "Nothing is deployed" in output
+    shop.server.authorize(re.findall(r"ssh-ed25519 AAAA\S+", output)[0])
+    assert shop.push({"index.html": "two"})["State"] == "deployed"
+    assert shop.page() == "two"
+
+    (url,) = shop.push({"index.html": "cart"}, "feature/cart")["Urls"]
+    assert re.fullmatch(r"https://shop-feature-cart-\w+\.review\.test", url)
+    assert shop.page(url) == "cart"
+
+    with http_receiver(shop.cluster.machine_address) as receiver:
+        shop.shoal("alerts", "add", "webhook", receiver.url)
+        shop.shoal("alerts", "set", "--delay=0s")
+        shop.repository.delete_branch("feature/cart")
+        assert shop.push({"Dockerfile": CRASHING})["State"] == "failed"
+        eventually(
+            lambda: [request.body for request in receiver.requests],
+            lambda alerts: any(b"shoal git logs shop" in alert for alert in alerts),
+        )
+    assert "no such table" in shop.shoal("git", "logs", "shop")
+    assert shop.page() == "two"
+    eventually(partial(shop.get, "reviews"), lambda reviews: reviews == [])
+    assert shop.page(url) == ""
+
+
+@pytest.mark.release
+def test_https_needs_the_token_and_never_shows_it(site) -> None:
+    blog = GitApp(*site, "blog")
+    blog.repository.push(project("one"))
+    add = ("git", "add", "blog", blog.repository.https_url, f"--ca={blog.server.ca}")
+    output = blog.shoal(*add, "--token-stdin", stdin="wrong", status=1)
+    output += blog.add()
+    assert output.endswith("  https://blog.test\n")
+    containers = blog.containers()
+
+    output += blog.shoal(*add[:4], "--refresh=@weekly")
+    assert blog.sync().endswith("  https://blog.test\n")
+    for words in ("git ls blog", "git ls --json", "git logs blog", "audit --json"):
+        output += blog.shoal(*words.split())
+    assert blog.server.token not in output
+    blog.shoal("git", "rm", "blog")
+    assert (blog.get("git"), blog.page(), blog.containers()) == (None, "one", containers)
+
+
+@pytest.mark.release
+def test_monorepo_with_submodule_restarts_only_for_its_own_changes(site) -> None:
+    wiki = GitApp(*site, "wiki")
+    theme = wiki.server.create("acme/theme")
+    files = project("one", volumes=["./conf:/www/bound:ro"], deploy={}) | {"conf/motd": "hello"}
+    wiki.repository.push({f"wiki/{name}": text for name, text in files.items()})
+    wiki.repository.add_submodule("wiki/theme", "../theme.git", theme.push({"color": "red"}))
+    wiki.add("--path=wiki")
+    assert wiki.page(f"{wiki.url}/theme/color") == "red"
+
+    containers = wiki.containers()
+    assert wiki.push({"other/notes": "x"})["State"] == "unchanged"
+    assert wiki.containers() == containers
+
+    wiki.repository.add_submodule("wiki/theme", "../theme.git", theme.push({"color": "blue"}))
+    wiki.repository.push({"wiki/conf/motd": "bye"})
+    wiki.sync()
+    pages = [wiki.page(f"{wiki.url}/{path}") for path in ("theme/color", "bound/motd")]
+    assert pages == ["blue", "bye"]
+
+    assert wiki.push({"wiki/Dockerfile": CRASHING})["State"] == "failed"
+    versions = wiki.versions()
+    assert wiki.push({"other/notes": "y"})["State"] == "failed"
+    assert (wiki.versions(), wiki.page()) == (versions, "one")
+
+
+@pytest.mark.release
+def test_risky_change_waits_for_yes(site) -> None:
+    notes = GitApp(*site, "notes")
+    notes.repository.push(project("one", volumes=["data:/data"]))
+    notes.add()
+    assert notes.push(project("two"))["State"] == "unconfirmed"
+    assert "no longer mounted at /data" in notes.sync(status=1)
+    assert "shoal git sync notes" in notes.shoal("status", status=1)
+    assert notes.page() == "one"
+    notes.sync("--yes")
+    assert notes.page() == "two"
+
+
+@pytest.mark.release
+def test_stopped_app_stays_stopped_and_rollback_lasts_until_the_next_push(site) -> None:
+    forum = GitApp(*site, "forum")
+    forum.repository.push(project("one"))
+    forum.add()
+    forum.shoal("app", "stop", "forum")
+    assert forum.push({"index.html": "two"})["State"] == "skipped"
+    assert "shoal app start" in forum.sync(status=1)
+    assert forum.containers() == {}
+    forum.shoal("app", "start", "forum")
+    forum.sync()
+    assert forum.page() == "two"
+
+    forum.shoal("rollback", "forum")
+    polled = forum.get("git")["Polled"]
+    forum.notify()
+    source = eventually(partial(forum.get, "git"), lambda source: source["Polled"] != polled)
+    assert (source["Head"]["State"], forum.page()) == ("rolled back", "one")
+    assert forum.push({"index.html": "three"})["State"] == "deployed"
+    assert forum.page() == "three"
+
+
+@pytest.mark.release
+def test_refresh_follows_a_moved_tag(site, tmp_path: Path) -> None:
+    news = GitApp(*site, "news")
+    with registry_on(news.cluster, "m1", tmp_path) as registry:
+
+        def publish(page: str) -> None:
+            image, docker = f"{registry}/news:latest", partial(news.cluster.docker, "m1")
+            (tmp_path / "image").mkdir(exist_ok=True)
+            for name, text in project(page).items():
+                (tmp_path / "image" / name).write_text(text)
+            docker("build", "-q", "-t", image, str(tmp_path / "image"))
+            docker("push", "-q", image)
+            docker("rmi", "-f", image)
+
+        publish("one")
+        web = {"image": f"{registry}/news:latest", "init": True}
+        commit = news.repository.push({"compose.yaml": json.dumps({"services": {"web": web}})})
+        news.add()
+        publish("two")
+        soon = SystemClock().now() + timedelta(seconds=65)
+        news.add(f"--refresh={soon.minute} * * * *")
+        assert news.page() == "one"
+        eventually(news.versions, lambda found: found == [(commit, "deployed")] * 2, 150)
+    assert news.page() == "two"
