@@ -11,7 +11,6 @@ from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.response_parser import parse_error
-from shoal.common.host.config import host_and_port
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
 from shoal.model.api.docker_routes import PING
@@ -19,6 +18,7 @@ from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
 from shoal.model.api.shoal_routes import HOST_STORE
 from shoal.model.assignment import ManagerAddress
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.addresses import host_and_port
 
 _CONNECT_SECONDS = 3.0
 _ANSWER_SECONDS = 30.0

@@ -25,7 +25,6 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
-from shoal.common.host.config import host_and_port
 from shoal.model.api import git_routes
 from shoal.model.api.git_sources import (
     BranchState,
@@ -36,6 +35,7 @@ from shoal.model.api.git_sources import (
 )
 from shoal.model.capabilities import Capability
 from shoal.model.errors import NotFound, Unavailable
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.sources import WEBHOOK_PATH, GitBranch, GitSource
 from shoal.model.ids import NodeID
 

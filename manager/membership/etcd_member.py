@@ -27,11 +27,12 @@ from manager.membership.etcd_flags import (
 from manager.store.kv import KV, Status
 from manager.store.kv import Member as RaftMember
 from shoal.common.clock import monotonic
-from shoal.common.host.config import HostConfig, host_and_port
+from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_known_bugs import Version
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.supervisor_messages import Reply
 from shoal.model.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import ManagerInfo
 

@@ -14,8 +14,8 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import has_mesh, incarnation_of
 from shoal.common.clock import Clock
-from shoal.common.host.config import host_and_port
 from shoal.model.changes import Group, Update
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.mesh import DEFAULT_MESH_PORT
 from shoal.model.node_identity import Claim, Machine, NodeHolder
 

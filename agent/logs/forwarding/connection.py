@@ -11,8 +11,8 @@ import msgspec
 
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.clock import monotonic
-from shoal.common.host.config import host_and_port
 from shoal.common.outbound.http_client import public_tls_context
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.logs.forwarding import Address
 
 TIMEOUT_SECONDS = 10.0

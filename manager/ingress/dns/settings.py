@@ -6,10 +6,9 @@ from urllib.parse import SplitResult, urlsplit
 
 from msgspec import Struct
 
-from shoal.common.host.config import host_and_port
 from shoal.model.api.dns import Provider, ZoneRequest
 from shoal.model.errors import InvalidArgument
-from shoal.model.formats.addresses import is_ip_address
+from shoal.model.formats.addresses import host_and_port, is_ip_address
 from shoal.model.ingress.domain_label import parse_domain, port_number
 from shoal.model.public_addresses import is_private
 

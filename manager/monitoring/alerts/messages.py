@@ -7,12 +7,12 @@ from msgspec import Struct
 from manager.monitoring.alerts.rules import RESOLVED, settings_of
 from manager.view import View, manager_contacts
 from shoal.common.error_text import printable
-from shoal.common.host.config import host_and_port
 from shoal.model.access.api import DEFAULT_PORT
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings
 from shoal.model.alerts import Alert
 from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.ids import NodeID
 
 _LOG_LINES = 10

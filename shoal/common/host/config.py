@@ -18,6 +18,7 @@ from shoal.common.host import oci_runtimes
 from shoal.common.host.tcp_hosts import check_hosts, parse_host, parse_metrics_address
 from shoal.common.outbound.credential_helpers import check_helpers
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.text_encoding import decode_text, no_break_space_hint
 from shoal.model.formats.units import parse_size
 from shoal.model.releases import series
@@ -164,11 +165,6 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     def data_path(self) -> str:
         """The address for VXLAN traffic."""
         return self.data_path_address or self.address
-
-
-def host_and_port(address: str, port: int) -> str:
-    """Return `address:port`, with brackets around an IPv6 address."""
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 def load_config(file: Path | None, flags: Mapping[str, object]) -> HostConfig:

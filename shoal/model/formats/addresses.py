@@ -78,3 +78,8 @@ def mac_of_endpoint(addresses: tuple[str, ...]) -> str:
         return ""
     four = [address for address in addresses if family_of(address) == 4]
     return mac_of((four or list(addresses))[0])
+
+
+def host_and_port(address: str, port: int) -> str:
+    """Return `address:port`, with brackets around an IPv6 address."""
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
