@@ -19,7 +19,8 @@ from shoal.model.git.jobs import (
     Untouched,
 )
 from shoal.model.git.reviews import review_app_name
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.host_registry import registry_on
 from tests.git_server import git_server
 from tests.integration.git.test_fetch import over_ssh
 from tests.loopback import free_port
@@ -153,6 +154,26 @@ def test_unloadable_project_is_not_touched_by_other_commits(source):
 def test_review_app_is_deployed_under_its_own_name(source):
     commit = source.push({"one": {"build": ".", "image": "acme/web"}, "two": {"build": "."}})
     assert review_app_name(source.app, "-a/B") in source.deploy(commit, review="-a/B").summary
+
+
+def test_pull_follows_moved_tags_of_images_and_base_images(source, node, tmp_path):
+    def publish(archive):
+        enter = ("ip", "netns", "exec", node.hosts["m1"]["netns"])
+        places = f"docker-archive:{ROOT}/build/images/{archive}.tar", f"docker://{image}"
+        copy = ("skopeo", "--insecure-policy", "copy", "-q", "--dest-tls-verify=false")
+        subprocess.run([*enter, *copy, *places], check=True)
+
+    with registry_on(node, "m1", tmp_path) as registry:
+        image = f"{registry}/base:1"
+        publish("demo-web-1")
+        built = {"build": {"dockerfile_inline": f"FROM {image}"}, "command": None}
+        commit = source.push({"built": built, "pulled": {"image": image, "command": None}})
+        assert source.deploy(commit).changed
+        assert not source.deploy(commit, pull=True).changed
+        publish("demo-web-2")
+        assert source.deploy(commit, pull=True).changed
+    before, after = (entry["Images"] for entry in source.history())
+    assert all(before[name] != after[name] for name in ("built", "pulled"))
 
 
 def test_risky_change_waits_before_any_build(source):

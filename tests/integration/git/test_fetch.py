@@ -13,6 +13,7 @@ from shoal.cli.git_job import server as polls
 from shoal.cli.git_job.fetch import check_out
 from shoal.cli.git_job.program import run_job
 from shoal.cli.git_job.server import JobFailed
+from shoal.common.aio.child_processes import child_process
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
 from shoal.model.git import limits
 from shoal.model.git.jobs import (
@@ -24,7 +25,10 @@ from shoal.model.git.jobs import (
     Remote,
     ScanHostKeys,
 )
+from tests.e2e.cluster import eventually
 from tests.git_server import git_server
+from tests.integration.client.ssh_server import is_listening
+from tests.loopback import free_port
 
 pytestmark = pytest.mark.root
 
@@ -163,6 +167,23 @@ async def test_server_without_single_commits_sends_the_branch(server, tmp_path):
     remote, commit = over_ssh(server, shop), shop.push({"a": "1"})
     shop.push({"a": "2"})
     assert ((await check_out(remote, "main", commit, tmp_path)).root / "a").read_text() == "1"
+
+
+@pytest.mark.release
+async def test_public_repository_is_fetched_from_git_daemon(server, tmp_path):
+    commit, port = server.create("shop").push({"a": "1"}), free_port()
+    options = (
+        "--export-all",
+        "--listen=127.0.0.1",
+        f"--port={port}",
+        f"--base-path={server.root}",
+    )
+    async with child_process("git", "daemon", *options):
+        await asyncio.to_thread(eventually, lambda: is_listening(port), bool)
+        checkout = await check_out(
+            Remote(url=f"git://127.0.0.1:{port}/shop.git"), "main", commit, tmp_path
+        )
+    assert (checkout.root / "a").read_text() == "1"
 
 
 async def test_commit_that_is_gone_is_a_temporary_failure(server, tmp_path):
