@@ -8,7 +8,7 @@ from urllib.parse import quote, urlencode
 
 import msgspec
 
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api import docker_routes, git_routes, shoal_routes
 from shoal.model.api.route import ADMIN, Route, Scope
 from shoal.model.api.route_table import ROUTES
 from tests.badinput.routes import CLUSTER, HOST
@@ -26,6 +26,8 @@ from tests.e2e.limited_user import (
 KEPT_VOLUME = "kiosk_gone_data"  # of a removed app, kiosk_gone
 ENTRIES = {entry.route: entry for entry in (*HOST, *CLUSTER)}
 RESOLVING = (shoal_routes.DOMAIN_LIST,)  # they would ask a name server of this machine
+UNCONFIGURED = (shoal_routes.APP_BACKUP_LIST, git_routes.SOURCE_STATUS, git_routes.SOURCE_LOG)
+"""They answer with an error, since the app has neither a backup schedule nor a git source."""
 FINITE = {
     "follow": "0",
     "stream": "0",
@@ -101,6 +103,8 @@ def names_for(route: Route, objects: Mapping[str, list[str]]) -> list[str]:
         return ["images", "volumes", "networks", "secrets", "configs"]
     if route.pattern.startswith("/nodes/"):
         return ["m1"]
+    if "{app}" in route.pattern:
+        return objects["app"]
     return objects.get(route.app_scope.name.lower(), objects["service"][1:2])
 
 
@@ -143,7 +147,7 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
     ]
     for route in ROUTES:
         names = names_for(route, world.victim)
-        if route not in usable or route.app_scope is Scope.APP:
+        if route not in usable or "{app}" in route.pattern:
             # Without a slash, `{id*}` would match the route that has `{id}`.
             yield row(route, names[0] + "/x" * ("*}" in route.pattern)), 403
         else:
@@ -158,8 +162,7 @@ def table(world: World) -> Iterator[tuple[Row, int | None]]:
         if route.app_scope in (Scope.APP, Scope.HANDLER):
             yield from ((request, None) for request in rows_with_second_names(route, world))
         if route.method == "GET":
-            # Backups are not scheduled, which is an error for their list.
-            status = None if route is shoal_routes.APP_BACKUP_LIST else 200
+            status = None if route in UNCONFIGURED else 200
             request = row(route, names_for(route, world.own)[0])
             target = request.target.replace(f"{OWN}/versions/1/", f"{OWN}/versions/{newest}/")
             yield request._replace(target=target), status

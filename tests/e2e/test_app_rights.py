@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 from shoal.model.access.token_format import format_token, parse_token
-from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api import docker_routes, git_routes, shoal_routes
 from shoal.model.api.route import ADMIN, Scope
 from shoal.model.api.route_table import ROUTES
 from tests.e2e.cluster import Cluster, eventually
@@ -395,6 +395,7 @@ def test_each_readable_route_shows_an_app_to_its_own_token(world: World) -> None
         *(docker_routes.DISTRIBUTION_INSPECT, shoal_routes.CHARTS, shoal_routes.SERVICE_RISKS),
         *(shoal_routes.INGRESS_STATUS, shoal_routes.CERTIFICATE_LIST),  # the ingress is off
         shoal_routes.REPLICATED_VOLUME_LIST,  # none exists here; a unit test has its filter
+        *(git_routes.SOURCE_LIST, git_routes.REVIEW_LIST),  # nor do these
     }
     with_execs(world)
     silent = []

@@ -14,9 +14,12 @@ import pytest
 from msgspec.structs import replace
 
 from manager.agents import agent_http
+from manager.apps.commands.editor import Editor
+from manager.apps.commands.editor_settings import editor_settings
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.settings import SECRET, VARIABLE
+from manager.apps.records.source_history import app_files
 from manager.apps.specs.spec_entries import container_of
 from manager.backup.volumes.coverage import all_volumes
 from manager.control.secrets_and_configs import secret_bytes
@@ -243,6 +246,18 @@ async def test_stored_files_are_rendered_as_a_review_app_again(reviews: Reviews)
     await reviews.change(
         NAME, VariablesChange(set={"DOMAIN": "other.test", "PORT": "81", "KEY": "x"})
     )
+    view, sealer = reviews.memory, reviews.app.operations.sealer
+    kept = app_files(view, sealer, NAME)
+    settings = editor_settings(view, sealer, NAME, kept)
+    editor = Editor(view, list(view.services_of_app(NAME)), NAME, kept, settings=settings)
+    source = editor.source()
+    assert source.text == SHOP
+    text = (
+        SHOP.replace(":80", ":90").replace("web:1", "web:2").replace("shop_data", "blog_data")
+    )
+    await reviews.cluster.roll_out(editor.edit(replace(source, text=text)).intent, 0)
+    assert container_of(reviews.spec()).image.startswith("web:2")
+    assert mounts_in(reviews.spec("db"))[0].source == f"{NAME}_data"
     assert reviews.values()[0] == "KEY=x"
     assert urls_of(reviews.spec()) == (URL,)
     assert not endpoint_of(reviews.spec()).ports
