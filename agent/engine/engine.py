@@ -121,7 +121,6 @@ class Engine:
         self._clock = clock
         self._stack = AsyncExitStack()
         self.runtime = runtime
-        self.host_features = settings.host_features
         self.machine = settings.host_features.machine
         self.volumes = volumes
         self.seeder = Seeder(volumes)
@@ -165,6 +164,10 @@ class Engine:
         )
         self.container_files = ContainerFiles(self._preparer, images)
         self.execs = Execs(runtime, self._preparer, self.events)
+
+    @property
+    def host_features(self) -> HostFeatures:
+        return self._settings.host_features
 
     @functools.cached_property
     def queries(self) -> ContainerQueries:
