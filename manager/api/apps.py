@@ -14,6 +14,7 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.commands.removal import AppRemover
+from manager.apps.records.git_deploys import is_from_git
 from manager.apps.records.versions import missing_app
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
@@ -21,6 +22,7 @@ from manager.apps.status.rollout import rollout_status
 from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.control.lookup import find_node
 from manager.control.wait_until import wait_until
+from manager.images.copies import ImageCopies
 from manager.monitoring.problems.quorum import is_lost
 from manager.reviews.claims import ending
 from manager.view import is_review_app
@@ -28,7 +30,7 @@ from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_apps, caller_sees
+from shoal.common.engine_http.callers import caller_apps, caller_sees, current_caller
 from shoal.common.engine_http.router import handles
 from shoal.model.access.image_names import NameChanges
 from shoal.model.api import shoal_routes
@@ -129,7 +131,7 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_DEPLOY)
     async def deploy(self, call: Call) -> web.StreamResponse:
-        app, deployer = call.parts["app"], await self._deployer()
+        app, deployer, backend = call.parts["app"], await self._deployer(), self._backend
         from manager.apps.commands.deployer import UnconfirmedRisks
 
         request = await call.body(DeployRequest)
@@ -140,6 +142,9 @@ class AppHandlers:
             async with _noting_refusal(deployer, app):
                 _check_request(request)
                 intent = await deployer.project(app, request)
+                if is_from_git(current_caller()) and (hosts := backend.image_hosts):
+                    copies = ImageCopies(backend.operations.memory, hosts, backend.agents)
+                    await copies.outlast_leader(s.spec for s in intent.app.services.values())
                 rollout = await deployer.begin(intent, request.timeout)
         except UnconfirmedRisks as error:
             return await ask_to_confirm(call, error.risks)

@@ -5,7 +5,7 @@ replaces lost copies every few minutes and when nodes change.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import structlog
 
@@ -22,6 +22,8 @@ from shoal.model.errors import ClusterError
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
+from shoal.model.service_images import image_names
+from shoal.model.spec.service import ServiceSpec
 
 _log = structlog.get_logger(__name__)
 
@@ -61,8 +63,18 @@ class ImageCopies:
 
     async def keep(self, name: str) -> bool:
         """Replicate an image where needed; return False if a retry is needed."""
-        if is_data_image(name):  # deleted soon, and the user's project directory has the files
-            return True
+        # A data image is deleted soon, and the user's project directory has the files.
+        return is_data_image(name) or await self._replicate(name)
+
+    async def outlast_leader(self, specs: Iterable[ServiceSpec]) -> None:
+        """Copy what the leader has built or uploaded, so that a new one can roll it out."""
+        names = {name for spec in specs for name in image_names(spec) if "@" in name}
+        if len(self._hosts.managers()) > 1:
+            async with asyncio.TaskGroup() as group:
+                for name in names:
+                    group.create_task(self._replicate(name), name="image copy")
+
+    async def _replicate(self, name: str) -> bool:
         reference = parse_reference(name)
         asked = [*self._hosts.managers(), *self._hosts.workers_with(reference.digest or "")]
         copies = await self._hosts.ask(asked, reference)

@@ -51,6 +51,18 @@ async def test_image_is_kept_on_two_nodes_preferring_managers(
         assert nodes_with(agents, DIGEST) == expected
 
 
+@pytest.mark.parametrize(
+    ("managers", "expected"), [(("m1", "m2", "m3"), ["m1", "m2"]), (("m1",), ["m1"])]
+)
+async def test_image_of_a_deploy_is_copied_first_only_if_another_manager_can_lead(
+    tmp_path: Path, managers: tuple[str, ...], expected: list[str]
+) -> None:
+    hosts = {node: {} for node in (*managers, "w1", "w2")} | {"m1": {DIGEST: True}}
+    async with Agents(tmp_path, hosts).serving() as agents:
+        await copies(managers, agents).outlast_leader([make_spec(image=NAME)])
+        assert nodes_with(agents, DIGEST) == expected
+
+
 async def test_old_agent_gets_no_copy(tmp_path: Path) -> None:
     async with Agents(tmp_path, {"m1": {DIGEST: True}, "m2": {}, "w1": {}}).serving() as agents:
         assert await copies(("m1", "m2"), agents, old="m2").keep(NAME)
