@@ -7,6 +7,7 @@ the first deploy with a domain would show what other tests have done to the shar
 
 import os
 from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -24,12 +25,14 @@ from tests.e2e.manual.pages import (
     read_steps,
 )
 from tests.e2e.manual.terminal import Terminal
+from tests.git_server import git_server
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
 SEQUENCES = find_sequences(ROOT / "docs")
 INSTALL = ROOT / "docs" / "getting-started" / "install.md"
+GIT_GUIDE = ROOT / "docs" / "guides" / "deploy-from-git.md"
 START_INGRESS = "shoal ingress on; shoal ingress ca >.ca.pem; export CURL_CA_BUNDLE=~/.ca.pem"
 REMOVE_APPS = """
 for app in $(shoal ps --all | awk 'NR > 1 { print $1 }'); do shoal app rm --yes $app; done
@@ -101,4 +104,20 @@ def test_page(
     files = (step for page in pages for step in read_steps(page) if isinstance(step, FileBlock))
     if any(POSTGRES in file.text for file in files):
         import_postgres(manual_cluster, "m1")
-    follow(pages, terminal, pytestconfig)
+    with serving_git(manual_cluster, terminal) if GIT_GUIDE in pages else nullcontext():
+        follow(pages, terminal, pytestconfig)
+
+
+@contextmanager
+def serving_git(cluster: Cluster, terminal: Terminal) -> Iterator[None]:
+    """Serve the empty repository of the guide, which reaches the server's files from home."""
+    with git_server(cluster.machine_address) as server:
+        terminal.real_values["git@git.example.com:acme/shop.git"] = server.create(
+            "acme/shop"
+        ).ssh_url
+        links = f"ln -s {server.root} git-server; ln -s {server.place}/authorized_keys ."
+        run_hidden(terminal, HiddenCommand(links, repeat=False))
+        try:
+            yield
+        finally:
+            terminal.run("shoal git rm shop")

@@ -32,6 +32,7 @@ _VARYING = {
     r"\b\d+(\.\d+)? ?m?s\b": "DURATION",
     r"\b\d+(\.\d+)? ?([kKMG]i?B|bytes)\b": "SIZE",
     r"\b([0-9A-F]{2}:){15,}[0-9A-F]{2}\b|(?<=code=)[\w.-]+": "SECRET",
+    r"(?<=SHA256:)\S+|(?<=ssh-ed25519 )\S+|(?<=\?key=)\w+": "KEY",
     r"\b([0-9a-f]{64}|[0-9a-z]{25}|(?=[a-z]*\d)[0-9a-z]{12})\b": "ID",
     r"^[a-z]{12}(?=  )": "ID",
     r"\b\d+ of \d+(?= probes failed| on the old)": "PROBES",
