@@ -19,6 +19,7 @@ from scripts.benchmarks import (
     endpoints,
     failover,
     floating_ip,
+    git,
     hosts,
     idle,
     image,
@@ -91,6 +92,7 @@ def main() -> int:
         ("dashboard", _add_dashboard_flags),
         ("deploy", _add_deploy_flags),
         ("floating-ip", _add_floating_ip_flags),
+        ("git", _add_git_flags),
         ("ingress", _add_ingress_flags),
         ("reboot", _add_reboot_flags),
         ("release", _add_release_flags),
@@ -139,6 +141,12 @@ def _add_floating_ip_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
+
+
+def _add_git_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = git.__doc__
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
+    parser.add_argument("--branches", type=partial(_number_in, range(1001)), default=50)
 
 
 def _add_reboot_flags(parser: argparse.ArgumentParser) -> None:
@@ -260,6 +268,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
     ),
     "deploy": lambda arguments: deploy.deploy(arguments.files, arguments.rounds),
+    "git": lambda arguments: git.git(arguments.rounds, arguments.branches),
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "release": lambda arguments: release.release(
         arguments.parts, arguments.rounds, arguments.runs

@@ -36,12 +36,12 @@ def project(page: str, **web: Any) -> dict[str, str]:
 
 
 @contextmanager
-def new_cluster(managers: int, workers: int = 0) -> Iterator[tuple[Cluster, GitServer]]:
+def new_cluster(managers: int) -> Iterator[tuple[Cluster, GitServer]]:
     """Yield a cluster in its default configuration, and a git server."""
     tool("traefik")
     cluster = Cluster(f"gt{os.getpid() % 100000}")
     try:
-        cluster.up(managers, workers)
+        cluster.up(managers, 0)
         cluster.load("busybox-latest")
         with git_server(cluster.machine_address) as server:
             yield cluster, server
