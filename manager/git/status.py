@@ -25,6 +25,11 @@ _WAITING_SHOWN = 20
 
 def existing_source(view: View, app: str) -> GitSource:
     if (source := view.keyed(GitSource, app)) is None:
+        if (branch := view.keyed(GitBranch, app)) is not None:
+            raise NotFound(
+                f"{app} is a review app: name its app and branch, as in"
+                f" `{branch.command('logs')}`"
+            )
         raise NotFound(
             f"app {app} is not deployed from git: `shoal git ls` lists those that are"
         )

@@ -13,7 +13,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import confirm_warnings
-from shoal.cli.git.listing import LIVE, commit_text
+from shoal.cli.git.listing import LIVE, commit_text, poll_error
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
@@ -65,9 +65,9 @@ def polled_branch(source: SourceStatus, name: str) -> BranchStatus:
     """Return a branch as the last poll has seen it. Raise if that poll has failed."""
     if source.paused:
         raise FailedPrecondition(f"the source of {source.app} is {source.paused}")
-    if source.error:
+    if error := poll_error(source):
         raise FailedPrecondition(
-            f"the source of {source.app} is stored, but its poll has failed: {source.error}"
+            f"the source of {source.app} is stored, but its poll has failed: {error}"
         )
     if status := _branch(source, name):
         return status

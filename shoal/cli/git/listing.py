@@ -1,6 +1,7 @@
 """`shoal git ls`, and the settings that `shoal git add` prints."""
 
 import argparse
+import shlex
 from collections.abc import Iterator
 
 import msgspec
@@ -76,6 +77,18 @@ def print_settings(source: SourceStatus) -> None:
         say(notice)
 
 
+def poll_error(source: SourceStatus) -> str:
+    """Return why the last poll has failed, with advice if the server has denied access."""
+    if not source.is_denied:
+        return source.error
+    if source.deploy_key:
+        advice = f"add the deploy key of `shoal git ls {source.app}` to the repository"
+    else:
+        words = ("shoal", "git", "add", source.app, source.url, "--token-stdin")
+        advice = f"give a token that can read it: `{shlex.join(words)}`"
+    return f"{source.error}\nCheck the URL, and {advice}."
+
+
 def commit_text(commit: Commit) -> str:
     return printable(f"{commit.id[:7]} {_short(commit.message)}")
 
@@ -101,7 +114,7 @@ def _rows(source: SourceStatus) -> Iterator[tuple[str, ...]]:
 
 def _remarks(source: SourceStatus) -> Iterator[tuple[str, str]]:
     """Yield by app why its newest commit may not be live."""
-    if reason := source.paused or source.error:
+    if reason := source.paused or poll_error(source):
         yield source.app, reason
     for branch in _branches(source):
         if branch.message and branch.state not in LIVE:

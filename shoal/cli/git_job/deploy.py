@@ -182,9 +182,10 @@ def _failure(error: ClusterError) -> Failed:
     is_lost = any(
         isinstance(one, Unavailable | Unauthenticated) for one in (error, error.__cause__)
     )
-    return Failed(
-        message=str(error), is_temporary=is_lost or bool(_NOT_REACHED.search(str(error)))
+    message = str(error).replace(
+        "'docker login'", "a login, which git deploys get from credential_helpers in host.toml"
     )
+    return Failed(message=message, is_temporary=is_lost or bool(_NOT_REACHED.search(message)))
 
 
 def _arguments(work: DeployCommit) -> argparse.Namespace:

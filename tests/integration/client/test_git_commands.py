@@ -128,6 +128,15 @@ async def test_sync_fails_if_the_poll_fails_although_the_last_commit_is_live(sho
         await shoal("sync shop")
 
 
+@pytest.mark.parametrize(("key", "advice"), [("ssh-x", "git ls shop"), ("", "--token-stdin")])
+async def test_sync_says_how_to_get_access(shoal, router, key, advice):
+    denied = replace(SOURCE, error="Permission denied", is_denied=True, deploy_key=key)
+    answer(router, "GET", GIT, denied)
+    answer(router, "POST", f"{GIT}/sync", denied)
+    with pytest.raises(FailedPrecondition, match=advice):
+        await shoal("sync shop")
+
+
 async def test_yes_confirms_the_waiting_risks_and_no_later_ones(shoal, router, sent):
     answer(router, "GET", GIT, replace(SOURCE, head=waiting("old")))
     answer(router, "POST", f"{GIT}/sync", SOURCE)

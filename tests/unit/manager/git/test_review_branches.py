@@ -2,9 +2,13 @@
 
 import asyncio
 
+import pytest
+
+from manager.git.status import existing_source
 from manager.reviews.claims import ending
 from manager.view import reviews_of
 from shoal.model.changes import Delete
+from shoal.model.errors import NotFound
 from shoal.model.git.jobs import Failed
 from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name
 from shoal.model.git.sources import GitBranch, GitLog
@@ -36,6 +40,14 @@ async def test_two_deploys_run_at_once_and_production_first(cluster: GitCluster)
     assert [bool(work.review) for work in cluster.git.deploys] == [False, *[True] * 4]
     assert lasting(cluster) == set(names)
     assert not cluster.tokens
+
+
+@with_git
+async def test_name_of_a_review_app_leads_to_its_source(cluster: GitCluster) -> None:
+    cluster.push("v2", "a")
+    (review,) = (await cluster.add(**REVIEWS)).reviews
+    with pytest.raises(NotFound, match="`shoal git logs shop --branch=a`"):
+        existing_source(cluster.memory, review.app)
 
 
 @with_git
