@@ -36,6 +36,7 @@ from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import ClusterError, NotFound, Unavailable
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.git.reviews import ReviewApp, is_own_domain
+from shoal.model.git.sources import GitBranch, GitLog
 from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
 from shoal.model.objects import KeyedObject, Node
@@ -201,5 +202,7 @@ def _records(view: View, review: ReviewApp) -> Iterator[KeyedObject]:
     built = (parse_reference(name) for name in _made_images(view, app))
     keys = {record_key(image) for image in built if image.familiar_name.startswith(f"{app}-")}
     yield from filter(None, (view.keyed(DeployerImages, key) for key in sorted(keys)))
-    kinds = (kind for kind in kinds_of(Owner.APP, *Lifetime) if kind.record is not ReviewApp)
+    # A source deletes its own records. Without them, it would deploy the branch again.
+    kept = (ReviewApp, GitBranch, GitLog)
+    kinds = (kind for kind in kinds_of(Owner.APP, *Lifetime) if kind.record not in kept)
     yield from records_of(view, kinds, app)

@@ -37,11 +37,13 @@ from shoal.model.access.records import AppUser
 from shoal.model.api.app_settings import SecretsChange, VariablesChange
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.review_apps import ReviewRequest
+from shoal.model.apps.records import Commit
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.changes import Delete, Update
 from shoal.model.defaults import endpoint_of, mounts_in
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied
 from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name, review_scope
+from shoal.model.git.sources import GitBranch
 from shoal.model.ingress.routes import urls_of
 from shoal.model.states import NodeState
 from shoal.model.take_over import PENDING, PendingTakeOver
@@ -390,6 +392,26 @@ async def test_removal_waits_for_a_node_and_a_new_leader_leaves_nothing(reviews:
     assert not reviews.volumes
     assert not reviews.traces()
     await reviews.deploy()
+
+
+@with_reviews
+async def test_removal_keeps_the_record_that_stops_a_source_from_deploying_it(reviews: Reviews):
+    await reviews.deploy(PLAIN)
+    branch = GitBranch(
+        id=GitBranch.id_for(NAME),
+        source="shop",
+        app=NAME,
+        branch="pr-1",
+        commit=Commit(id="c"),
+        state="deployed",
+        attempt="a",
+    )
+    await reviews.cluster.manager.create(branch)
+    await reviews.end()
+    async with reviews.leading():
+        await asyncio.sleep(300)
+    assert not reviews.memory.keyed(ReviewApp, NAME)
+    assert reviews.memory.keyed(GitBranch, NAME)
 
 
 @with_reviews
