@@ -151,6 +151,14 @@ def check_branch(admin: Dashboard, shop: GitApp) -> None:
     check_phone(admin)
 
     admin.expect_errors(GONE)
+    entry.get_by_role("button", name="Remove").click()
+    admin.submit(SLOW_MS)
+    expect(entry).to_contain_text("was removed")
+    check_phone(admin)
+    entry.get_by_role("button", name="Sync now").click()
+    admin.submit()
+    expect(entry).to_contain_text("running", timeout=SLOW_MS)
+
     shop.repository.delete_branch(BRANCH)
     admin.press("Sync now")
     expect(card(admin, "Review apps")).to_have_count(0, timeout=SLOW_MS)
@@ -193,6 +201,8 @@ def test_https_source_is_not_replaced_waits_for_confirmation_and_is_changed_and_
     expect(admin.row("notes_web").first).to_contain_text("running")
     open_form(admin, notes.repository.https_url)
     expect(admin.main.get_by_label("as the next version of notes")).not_to_be_checked()
+    unfold(admin, "More settings")
+    check_phone(admin)
 
 
 def test_roles_a_review_app_from_a_laptop_a_pause_and_an_older_manager(

@@ -37,7 +37,8 @@ export function RemoveApp({ name }: { name: string }) {
 /** A review app is always removed with its data. `of` is the app that it copies. */
 export function RemoveReview({ name, of }: { name: string; of: string }) {
   const run = async () => {
-    await call("DELETE", path`/shoal/v1/apps/${name}?volumes=1`);
+    const { IsStopping } = await call<AppRemoval>("DELETE", path`/shoal/v1/apps/${name}?volumes=1`);
+    toast(IsStopping ? `${name} is being removed` : `Removed ${name}`);
     navigate(link("stacks", of));
   };
   return (
@@ -48,7 +49,6 @@ export function RemoveReview({ name, of }: { name: string; of: string }) {
       kind="danger"
       confirm={<p>This deletes the review app with the data in its volumes.</p>}
       run={run}
-      done={`Removed ${name}`}
     />
   );
 }

@@ -96,7 +96,7 @@ export function NoApps() {
   if (!hasRole("deployer")) return <>No apps yet.</>;
   return (
     <>
-      No apps yet. <a href={link("new")}>Paste a Compose file or name an image</a>, or run{" "}
+      No apps yet. <a href={link("new")}>Add a Compose file, an image or a git repository</a>, or run{" "}
       <code>shoal deploy</code> in your project.
     </>
   );

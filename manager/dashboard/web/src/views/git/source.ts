@@ -15,9 +15,10 @@ async function change(method: string, app: string, request?: Partial<SourceReque
 export const setSource = (app: string, request: Partial<SourceRequest>) => change("PUT", app, request);
 export const removeSource = (app: string) => change("DELETE", app);
 
-/** Fails if the poll does, because the manager answers that with a status too. */
+/** Fails unless the repository was read. The manager answers with a status either way. */
 export async function sync(app: string, request: Partial<SyncRequest> = {}): Promise<void> {
-  const { Error: error } = await post<SourceStatus>(`${sourceRoute(app)}/sync`, request);
+  const { Error: error, Paused } = await post<SourceStatus>(`${sourceRoute(app)}/sync`, request);
+  if (Paused) throw new Error(sentence(`This source is ${Paused}`));
   if (error) throw new Error(error);
 }
 
