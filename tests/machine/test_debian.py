@@ -83,6 +83,12 @@ services:
   web: {build: ., ports: ["8080:80"], stop_signal: SIGKILL}
 END
 """
+_REPOSITORY = """
+mkdir /tmp/pushed; cd /tmp/pushed; cp /bin/busybox .; echo pushed >page
+printf 'FROM scratch\\nCOPY . /\\nCMD ["/busybox", "httpd", "-f"]' >Dockerfile
+echo 'services: {web: {build: ., stop_signal: SIGKILL}}' >compose.yaml
+git init -q; git add .; git -c user.name=Ada -c user.email=ada@example.com commit -qm Begin
+"""
 _PROFILE = "cat /proc/self/attr/current"
 _RUNTIME_AND_PROFILE = "{{.HostConfig.Runtime}} {{.AppArmorProfile}}"
 _DEFAULT_PROFILE = "shoal-default (enforce)"
@@ -212,6 +218,18 @@ def test_image_with_the_systems_glibc_and_tar_is_built_and_deployed(machine: Mac
     seen = machine.run(f"docker exec {web} sh -c 'stat -c %a /www; {_PROFILE}'")
     assert seen.splitlines() == ["751", _DEFAULT_PROFILE]
     machine.run("docker service rm site_web")
+    await_services(machine, 1)
+
+
+def test_commit_is_deployed_over_ssh_by_the_packaged_programs(machine: Machine) -> None:
+    machine.run(_REPOSITORY)
+    said = machine.run("shoal git add pushed root@127.0.0.1:/tmp/pushed </dev/null")
+    key = next(line for line in said.splitlines() if "ssh-ed25519" in line)
+    machine.run(f"echo '{key.strip()}' >>/root/.ssh/authorized_keys")
+    assert "pushed runs" in machine.run("shoal git sync pushed </dev/null")
+    web = machine.run("docker ps -qf name=pushed_web")
+    assert machine.run(f"docker exec {web} /busybox cat /page") == "pushed"
+    machine.run("shoal git rm pushed; docker service rm pushed_web")
     await_services(machine, 1)
 
 
