@@ -28,6 +28,7 @@ from manager.apps.intents.transitions import next_state, specs_to_configure, sto
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
 from manager.apps.plan.ingress_ports import check_ingress_ports
+from manager.apps.plan.lost_variables import lost_variables
 from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.placement.port_needs import addresses_to_survey
@@ -40,6 +41,7 @@ from manager.apps.plan.privileges import (
 )
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.stop_notices import stop_notices
+from manager.apps.records.git_deploys import is_from_git
 from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
@@ -52,7 +54,7 @@ from manager.control.plan_context import PlanContext, planning
 from manager.replication.notices import app_notices
 from manager.store.tables import Tables, tables_of
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.callers import caller_is_limited, current_caller
 from shoal.model.api.apps import DeployRequest
 from shoal.model.changes import Change
 from shoal.model.defaults import image_registry
@@ -133,13 +135,17 @@ class Pipeline:
         plan = Planner(view, state, target, operations.sealer, now, operations.ids).plan()
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
+        risks = deploy_risks(view, target, plan.services)
+        if target.deploy and is_from_git(current_caller()):
+            files = state.sources.files(), target.deploy.files
+            risks += tuple(lost_variables(*files, plan.services))
         return replace(
             plan,
             version_changes=(*changes, *plan.version_changes),
             all_changes=(*changes, *plan.all_changes),
             notices=(*plan.notices, *notices, *stops, *copies),
             warnings=(*target.intent.app.warnings, *plan.warnings),
-            risks=deploy_risks(view, target, plan.services),
+            risks=risks,
         )
 
     async def _pinned(self, view: Tables, target: Target) -> Target:

@@ -3,6 +3,7 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.status.history import history
 from manager.backup.restore import pauses, separation
@@ -10,6 +11,7 @@ from manager.backup.take_over import paused_work
 from manager.control.wait_until import wait_until
 from manager.view import is_stopped
 from shoal.model.api.canaries import CanaryOptions
+from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.changes import Delete
 from shoal.model.errors import ClusterError, NotFound
@@ -425,3 +427,35 @@ async def test_cluster_from_a_backup_keeps_the_keys_and_no_token(cluster: GitClu
     await cluster.manager.write(*map(Delete, memory.all_keyed(PendingTakeOver)))
     await asyncio.sleep(1)
     assert cluster.git.jobs[0].remote == before
+
+
+@pytest.mark.parametrize(
+    ("laptop", "checkout", "lost"),
+    [
+        ({"variables": {"PW": "hunter2"}}, {}, "PW"),
+        ({"env_files": {"prod.env": {"PW": "hunter2"}}}, {}, "PW"),
+        ({"variables": {"PW": "hunter2"}}, {"variables": {"PW": "stored"}}, ""),
+        ({"variables": {"PW": "hunter2"}}, {"texts": {"c.yaml": "services: {}"}}, ""),
+        ({"variables": {"PW": "hunter2"}, "directory": "/git"}, {}, ""),
+    ],
+)
+def test_first_commit_waits_if_it_lacks_values_of_a_laptop(laptop, checkout, lost) -> None:
+    async def test(cluster: GitCluster) -> None:
+        text = "services: {web: {image: v1, env_file: prod.env, environment: ['A=${PW:-x}']}}"
+        files = WrittenProject(directory="/git", merged=("c.yaml",), texts={"c.yaml": text})
+        origin = ProjectOrigin(directory="/", repository="git.test/acme/shop")
+        await cluster.shop.deploy(
+            project(web={"image": "v1", "environment": {"PW": "hunter2"}}),
+            written=replace(files, **{"directory": "/home/shop", **laptop}),
+            origin=origin,
+        )
+        request = {"Written": replace(files, **checkout), "Origin": origin}
+        cluster.git.push(lambda: {"Document": project(web="v2"), **request})
+        await cluster.add()
+        result = await cluster.result()
+        assert result.state == ("unconfirmed" if lost else "deployed")
+        for risk in result.risks:
+            assert f"lacks the value of {lost}" in risk.message
+            assert "hunter2" not in risk.message
+
+    with_git(test)()
