@@ -15,6 +15,7 @@ from tests.e2e.git_app import CRASHING, GitApp, new_cluster, project
 from tests.e2e.host_registry import registry_on
 from tests.git_server import GitServer
 from tests.http_receiver import http_receiver
+from tests.project_files import write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -35,7 +36,9 @@ def test_push_goes_live_bad_push_alerts_and_branch_has_a_url_while_it_exists(sit
     assert shop.push({"index.html": "two"})["State"] == "deployed"
     assert shop.page() == "two"
 
-    (url,) = shop.push({"index.html": "cart"}, "feature/cart")["Urls"]
+    review = shop.push({"index.html": "cart"}, "feature/cart")
+    assert review["State"] == "deployed", review
+    (url,) = review["Urls"]
     assert re.fullmatch(r"https://shop-feature-cart-\w+\.review\.test", url)
     assert shop.page(url) == "cart"
 
@@ -110,6 +113,22 @@ def test_risky_change_waits_for_yes(site) -> None:
     assert notes.page() == "one"
     notes.sync("--yes")
     assert notes.page() == "two"
+
+
+@pytest.mark.release
+def test_app_from_a_laptop_keeps_the_values_of_its_env_file(site) -> None:
+    diary = GitApp(*site, "diary")
+    files = project("one", environment={"PW": "${PW:-changeme}"})
+    diary.repository.push(files | {"index.html": "two"})
+    write_files(diary.path / "diary", files | {".env": "PW=hunter2"})
+    diary.shoal("deploy", "-f", "diary/compose.yaml")
+    assert "lacks the value of PW" in diary.add(status=1)
+    diary.shoal("env", "set", "--app", "diary", "PW=hunter2")
+    assert "lacks the value" not in diary.sync(status=1)  # the folder is no clone
+    diary.sync("--yes")
+    assert diary.page() == "two"
+    failed = diary.push(project("three", environment={"KEY": "${KEY:?}"}))
+    assert "`shoal env set --app diary`" in failed["Message"]
 
 
 @pytest.mark.release

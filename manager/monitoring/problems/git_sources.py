@@ -86,7 +86,10 @@ def _of_commit(view: View, branch: GitBranch, facts: Facts) -> Problem:
         f"{what} has failed to deploy to {branch.app}",
         branch.state == BranchState.FAILED,
     )
-    reason = sentences(capitalized(branch.message), "" if is_final else "Shoal tries again")
+    # The message may begin with a file's name.
+    reason = sentences(
+        f"The deploy says: {branch.message}", "" if is_final else "Shoal tries again"
+    )
     again = Action(label="Push a correction, or try again", command=branch.command("sync"))
     if branch.risks:
         title = f"{what} waits for a confirmation before it changes {branch.app}"

@@ -52,6 +52,11 @@ _NOT_REACHED = re.compile(
     r"|error fetching: .*(Failed to connect|Could not resolve host|Connection timed out)"
 )
 """Builds and plans report these failures only as text."""
+_NOT_IN_GIT = re.compile(r"required variable \S+ has no value|cannot read .*: No such file")
+_STORE_VALUES = (
+    "A deploy from git has only the repository's files: store other values with"
+    " `shoal env set --app {app}` or `shoal secret set --app {app}`"
+)
 
 
 async def fetch_and_deploy(
@@ -146,7 +151,12 @@ class _Job(deploy.Caller):
         except ClusterError as error:
             failed = _failure(error)
             is_unloadable = self._rollout is None and not failed.is_temporary
-            return Untouched() if is_unloadable and self._is_untouched(str(error)) else failed
+            if is_unloadable and self._is_untouched(str(error)):
+                return Untouched()
+            if is_unloadable and not self._work.review and _NOT_IN_GIT.search(failed.message):
+                advice = _STORE_VALUES.format(app=self._work.app)
+                return replace(failed, message=f"{failed.message}. {advice}")
+            return failed
         except TimeoutError:
             return Failed(
                 message=f"the deploy has reached its limit of {limits.DEPLOY_SECONDS // 60}"
