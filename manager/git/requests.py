@@ -23,6 +23,7 @@ from manager.git.settings import check_app, with_settings
 from manager.git.status import existing_source, find_branch
 from manager.git.urls import Location, parse_url, port_hint
 from manager.reviews.claims import configure, settings_of
+from manager.reviews.values import ReviewValues
 from manager.store.keyed_changes import put
 from manager.view import awaits_take_over, reviews_of
 from shoal.common.clock import Clock
@@ -193,7 +194,8 @@ class SourceRequests:
             return Group(deletion(view, branch), "git sync"), True  # it is then found anew
         is_gone, last = is_removed(view, branch), branch.earlier or branch
         is_replaced = is_gone or successor(view, last) is not None
-        is_live = last.state in LIVE and not is_replaced
+        values = review and ReviewValues(self._operations, review, self._clock.now())
+        is_live = last.state in LIVE and not (is_replaced or (values and values.are_outdated))
         is_coming = last.state in (BranchState.QUEUED, BranchState.DEPLOYING) and not is_gone
         if (is_live or is_coming) and branch.state != BranchState.RETRYING:
             return Group(()), False

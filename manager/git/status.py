@@ -124,11 +124,11 @@ def _waiting(
         status = BranchStatus(
             branch=name,
             app=review_app_name(source.app, name),
-            state=BranchState.WAITING,
+            state=BranchState.QUEUED,
             commit=Commit(id=poll.heads[name]),
         )
         try:
             claim_review(view, source, name, now)
         except ClusterError as error:
-            status = replace(status, message=str(error))
+            status = replace(status, state=BranchState.WAITING, message=str(error))
         yield status

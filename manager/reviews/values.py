@@ -40,6 +40,10 @@ class ReviewValues:
         self._app, self._scope = review.own_name, review_scope(review.app)
         self._now = now
 
+    @property
+    def are_outdated(self) -> bool:
+        return bool(self._newer())
+
     def listed(self) -> SettingsList:
         """Return what the review app has after `store`, with the values of the variables."""
         entries = read_settings(self._view, self._sealer, self._app).entries | self._newer()

@@ -4,12 +4,13 @@ import asyncio
 
 import pytest
 
-from manager.git.status import existing_source
+from manager.git.branches import Poll
+from manager.git.status import existing_source, source_status
 from manager.reviews.claims import ending
 from manager.view import reviews_of
 from shoal.model.changes import Delete
 from shoal.model.errors import NotFound
-from shoal.model.git.jobs import Failed
+from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.reviews import LIFETIME, ReviewApp, review_app_name
 from shoal.model.git.sources import GitBranch, GitLog
 from tests.unit.manager.apps.app_cluster import project
@@ -112,3 +113,26 @@ async def test_review_apps_of_a_removed_source_expire(cluster: GitCluster) -> No
     await asyncio.sleep(1)
     assert not cluster.tokens
     assert not cluster.git.building
+
+
+@with_git
+async def test_sync_gives_a_live_review_app_newer_values(cluster: GitCluster) -> None:
+    cluster.push("v2", "a")
+    await cluster.add(**REVIEWS)
+    assert await states(cluster) == {"a": "deployed"}
+    await cluster.sync(Branch="a")
+    await asyncio.sleep(30)
+    assert len(cluster.git.deploys) == 2
+    await cluster.send("POST", "shop:review/variables", {"Set": {"KEY": "test"}})
+    await cluster.sync(Branch="a")
+    await asyncio.sleep(30)
+    assert [work.known_inputs for work in cluster.git.deploys[2:]] == [""]
+
+
+@with_git
+async def test_branch_that_is_about_to_get_its_review_app_is_queued(cluster) -> None:
+    await cluster.add(**REVIEWS)
+    source, now = existing_source(cluster.memory, "shop"), cluster.manager.clock.now()
+    poll = Poll(now, Branches({**cluster.git.heads, "new": "0" * 40}))
+    (review,) = source_status(cluster.memory, source, poll, now).reviews
+    assert review.state == "queued"
