@@ -103,7 +103,7 @@ async def _manager_among(
         except Unavailable as error:
             reasons.append(str(error))
             continue
-        if named and all(node.node_id != state.node_id for node in named.candidates):
+        if named and not _is_of(named, state):
             reasons.append(f"{host.name} is not a known node of cluster {named.name}.")
         elif state.control_available:
             print(f"No known manager responds: using {host.name}.", file=sys.stderr)
@@ -111,6 +111,13 @@ async def _manager_among(
     raise Unavailable(
         "\n".join([*reasons, "Add a running manager to the hosts that you name."])
     )
+
+
+def _is_of(cluster: SavedCluster, state: SwarmState) -> bool:
+    """A manager that has started without a quorum does not know its cluster's ID."""
+    if state.cluster.id:
+        return state.cluster.key == cluster.id
+    return any(node.node_id == state.node_id for node in cluster.candidates)
 
 
 async def _repair(
