@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from manager.agents.git_jobs import RunGitJob
 from manager.apps.records.git_deploys import is_removed
+from manager.apps.status.app import app_status
 from manager.control.operations import Operations
 from manager.git.branches import LIVE, branches_of, deletion, queued, successor, wants_review
 from manager.git.credentials import (
@@ -194,8 +195,7 @@ class SourceRequests:
             return Group(deletion(view, branch), "git sync"), True  # it is then found anew
         is_gone, last = is_removed(view, branch), branch.earlier or branch
         is_replaced = is_gone or successor(view, last) is not None
-        values = review and ReviewValues(self._operations, review, self._clock.now())
-        is_live = last.state in LIVE and not (is_replaced or (values and values.are_outdated))
+        is_live = last.state in LIVE and not (is_replaced or self._needs_deploy(branch.app))
         is_coming = last.state in (BranchState.QUEUED, BranchState.DEPLOYING) and not is_gone
         if (is_live or is_coming) and branch.state != BranchState.RETRYING:
             return Group(()), False
@@ -209,6 +209,14 @@ class SourceRequests:
             earlier=branch.earlier if is_live else None,
         )
         return Group((Update(again),), "git sync"), True
+
+    def _needs_deploy(self, app: str) -> bool:
+        """Whether a service is down, as without its image, or review values are newer."""
+        review = self._memory.keyed(ReviewApp, app)
+        if review and ReviewValues(self._operations, review, self._clock.now()).are_outdated:
+            return True
+        status = app_status(self._memory, app, self._operations.me)
+        return any(service.down for service in status.services)
 
     async def remove(self, app: str) -> Notices:
         """Remove a source. Its app stays, and so do its review apps until they expire."""

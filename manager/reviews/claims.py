@@ -85,8 +85,9 @@ def ending(review: ReviewApp, now: datetime) -> Change:
 def _check_free(view: View, app: str, own_name: str) -> None:
     if has_traces(view, own_name):
         raise AlreadyExists(
-            f"an app that is no review app, or its data, has the name {own_name}: choose"
-            " another name"
+            f"an app that is no review app, or its data, has the name {own_name}, as after a"
+            f" restore: choose another name, or delete it with its data by `shoal app rm"
+            f" {own_name} --volumes`"
         )
     limit = settings_of(view, app).limit
     others = [review for review in reviews_of(view, app) if not review.is_ending]

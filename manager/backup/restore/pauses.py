@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from manager.ingress.dns.zones import RESUME_COMMAND
 from manager.view import View
 from shoal.model.changes import Change, Delete, Update
+from shoal.model.git.reviews import LIFETIME, ReviewApp
 from shoal.model.git.sources import GitSource
 from shoal.model.ingress.dns_records import DnsAddresses, DnsZone
 from shoal.model.ingress.floating_ip import FloatingIP
@@ -26,6 +27,9 @@ def pause(view: View, now: datetime) -> Iterator[Change]:
         yield Update(replace(schedule, is_restored=True, updated_at=now))
     for source in view.all_keyed(GitSource):
         yield Update(replace(source, is_restored=True))
+    for review in view.all_keyed(ReviewApp):
+        if review.expires is not None:  # a deploy since the backup may have extended it
+            yield Update(replace(review, expires=now + LIFETIME))
     yield from map(Delete, view.all_keyed(DnsAddresses))
     for zone in view.all_keyed(DnsZone):
         if not zone.is_paused:

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from manager.backup.restore import pauses
 from manager.git.branches import Poll
 from manager.git.status import existing_source, source_status
 from manager.reviews.claims import ending
@@ -136,3 +137,11 @@ async def test_branch_that_is_about_to_get_its_review_app_is_queued(cluster) -> 
     poll = Poll(now, Branches({**cluster.git.heads, "new": "0" * 40}))
     (review,) = source_status(cluster.memory, source, poll, now).reviews
     assert review.state == "queued"
+
+
+@with_git
+async def test_restore_gives_review_apps_a_new_expiry(cluster: GitCluster) -> None:
+    await cluster.send("POST", "shop/reviews", {"Name": "pr-1"})
+    later = cluster.manager.clock.now() + 2 * LIFETIME
+    await cluster.manager.write(*pauses.pause(cluster.memory, later))
+    assert [r.expires for r in reviews_of(cluster.memory, "shop")] == [later + LIFETIME]
