@@ -27,8 +27,8 @@ from manager.apps.intents.kinds import (
 from manager.apps.intents.transitions import next_state, specs_to_configure, storing_settings
 from manager.apps.plan.address_survey import survey_addresses
 from manager.apps.plan.canary.planning import with_canaries
+from manager.apps.plan.checkout_risks import checkout_risks
 from manager.apps.plan.ingress_ports import check_ingress_ports
-from manager.apps.plan.lost_variables import lost_variables
 from manager.apps.plan.node_versions import check_node_versions
 from manager.apps.plan.placement.plan import has_placement, paths_to_survey, with_placement
 from manager.apps.plan.placement.port_needs import addresses_to_survey
@@ -138,7 +138,8 @@ class Pipeline:
         risks = deploy_risks(view, target, plan.services)
         if target.deploy and is_from_git(current_caller()):
             files = state.sources.files(), target.deploy.files
-            risks += tuple(lost_variables(*files, plan.services))
+            stored = state.settings.stored.variables
+            risks += tuple(checkout_risks(*files, stored, plan.services))
         return replace(
             plan,
             version_changes=(*changes, *plan.version_changes),

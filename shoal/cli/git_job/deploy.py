@@ -55,7 +55,8 @@ _NOT_REACHED = re.compile(
 _NOT_IN_GIT = re.compile(r"required variable \S+ has no value|cannot read .*: No such file")
 _STORE_VALUES = (
     "A deploy from git has only the repository's files: store other values with"
-    " `shoal env set --app {app}` or `shoal secret set --app {app}`"
+    " `shoal env set --app {app}` or `shoal secret set --app {app}`. For an `env_file`, run"
+    " `shoal env import FILE --service SERVICE`, and remove that line"
 )
 
 

@@ -20,6 +20,7 @@ from shoal.model.git.sources import GitBranch, GitLog
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.settings import SETTINGS, IngressSettings
 from shoal.model.rollouts import AppRollout
+from shoal.model.states import TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore
 from tests.doubles.git_jobs import person
@@ -432,9 +433,11 @@ async def test_cluster_from_a_backup_keeps_the_keys_and_no_token(cluster: GitClu
 @pytest.mark.parametrize(
     ("laptop", "checkout", "lost"),
     [
-        ({"variables": {"PW": "hunter2"}}, {}, "PW"),
-        ({"env_files": {"prod.env": {"PW": "hunter2"}}}, {}, "PW"),
-        ({"variables": {"PW": "hunter2"}}, {"variables": {"PW": "stored"}}, ""),
+        ({"variables": {"PW": "hunter2"}}, {}, "value of PW"),
+        ({"env_files": {"prod.env": {"PW": "hunter2"}}}, {}, "env import prod.env"),
+        ({"variables": {"PW": "hunter2"}}, {"variables": {"PW": "dev"}}, "value of PW"),
+        ({"variables": {"PW": "hunter2"}}, {"variables": {"PW": "hunter2"}}, ""),
+        ({"merged": ("c.yaml", "prod.yaml")}, {}, "used prod.yaml"),
         ({"variables": {"PW": "hunter2"}}, {"texts": {"c.yaml": "services: {}"}}, ""),
         ({"variables": {"PW": "hunter2"}, "directory": "/git"}, {}, ""),
     ],
@@ -455,7 +458,20 @@ def test_first_commit_waits_if_it_lacks_values_of_a_laptop(laptop, checkout, los
         result = await cluster.result()
         assert result.state == ("unconfirmed" if lost else "deployed")
         for risk in result.risks:
-            assert f"lacks the value of {lost}" in risk.message
+            assert lost in risk.message
             assert "hunter2" not in risk.message
 
     with_git(test)()
+
+
+@with_git
+async def test_sync_deploys_a_live_commit_whose_service_is_down(cluster: GitCluster) -> None:
+    cluster.push({"image": "v1", "restart": "no"})
+    await deployed(cluster)
+    (task,) = cluster.memory.tasks_of_service(cluster.shop.service("web").id)
+    await cluster.shop.report(task, replace(task.status, state=TaskState.FAILED))
+    await asyncio.sleep(30)
+    assert not cluster.shop.running("web")
+    await cluster.sync()
+    await asyncio.sleep(100)
+    assert cluster.shop.running("web")
