@@ -23,7 +23,7 @@ with_submodule() {
     git add .gitmodules; git update-index --add --cacheinfo 160000,$(git rev-parse v1),s
     git commit -qm s; git checkout -q trunk
 }
-with_submodule relative ../x.git; with_submodule local $PWD
+with_submodule relative ../x.git; with_submodule local file://$PWD
 git clone -q --bare . ../x.git; cd ../x.git; git update-server-info
 """
 
