@@ -1,6 +1,7 @@
 """An app on the ingress of 0.3.0, while its hosts go to this version and two of them go back.
 
-In between, the cluster gets a floating IP, a trusted proxy, a DNS zone and a reboot schedule.
+In between, the cluster gets a floating IP, a trusted proxy, a DNS zone, a reboot schedule
+and a git source.
 """
 
 import json
@@ -25,6 +26,7 @@ from shoal.cli.client.saved_clusters import (
 from tests.e2e.cluster import Cluster, build_images, eventually
 from tests.e2e.test_floating_ip import SERVICE, Lan
 from tests.e2e.test_shutdowns import log_of
+from tests.git_server import git_server
 from tests.knot import ZONE, Knot
 from tests.project_files import write_files
 from tests.tools import tool
@@ -60,6 +62,8 @@ class Shop:
             "floating": ("ingress", "on", "--floating-ip", self.lan.address),
             "proxy": ("ingress", "on", "--trusted-proxy", PROXY),
             "dns": ("dns", "connect", ZONE, "--provider", "rfc2136", *key),
+            "git": ("git", "add", "shop", f"git://{cluster.machine_address}/shop.git"),
+            "review": ("deploy", "--name", "shop", "--review", "pr-1"),
         }
 
     def create(self) -> None:
@@ -213,6 +217,17 @@ def use_the_new_features(shop: Shop) -> None:
     assert shop.lan.settled() != "m1"
 
 
+def deploy_from_git(shop: Shop) -> None:
+    """The commit has what 0.3.0 deployed, so nothing restarts."""
+    running = shop.cluster.containers_of(WEB)
+    with git_server(shop.cluster.machine_address) as server:
+        repository = server.create("shop", is_public=True)
+        repository.push({"compose.yaml": (shop.folder / "compose.yaml").read_text()})
+        add = ("git", "add", "shop", repository.https_url, f"--ca={server.ca}")
+        assert "No changes" in shop.shoal(TODAY, *add)
+    assert shop.cluster.containers_of(WEB) == running
+
+
 def use_the_old_client(shop: Shop) -> None:
     entry = partial(shop.cluster.containers_of, "shoal-ingress")
     traefiks, old = entry(), partial(shop.shoal, shop.old)
@@ -258,6 +273,7 @@ def go_back(shop: Shop) -> None:
 def test_app_on_the_ingress_through_upgrade_and_downgrade(shop: Shop) -> None:
     use_the_new_client(shop)
     upgrade_host_by_host(shop)
+    deploy_from_git(shop)
     use_the_new_features(shop)
     use_the_old_client(shop)
     go_back(shop)
