@@ -1,27 +1,26 @@
 """Time a deploy after a webhook against `shoal deploy`, and count what review apps leave.
 
-Two apps with the same project and default settings are deployed in turn, on 3 managers: one from
-a git server over SSH, the other from a folder. Times are medians of the seconds since the
-webhook was called or the command was started. Then branches with a build and a volume come and
-go, and `left` lists what the nodes and the store have gained, apart from logs.
+Two apps with the same project and default settings are deployed in turn, on 3 managers: one
+from a git server over SSH, the other from a folder. Times are medians of the seconds from the
+webhook's call or the command's start to the deploy's end. Then branches with a build and a
+volume come and go. `left` lists what the nodes and the store have gained, apart from logs.
 """
 
 import statistics
 import time
 from collections import Counter
-from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime
 from functools import partial
 from typing import Any
 
 from scripts.benchmarks.host import TIMEOUT
+from shoal.common.clock import SystemClock
 from shoal.model.git.reviews import DEFAULT_LIMIT
 from tests.e2e.cluster import Cluster, build_images, eventually
 from tests.e2e.git_app import GitApp, new_cluster, project
 
-_PROBE_SECONDS = 0.05
 _CLEANUP_SECONDS = 60
-_LOGS = ("audit/", "shoal/mutation/")
+_LOGS = ("audit/", "shoal/mutation/", "timeline/")
 _LISTINGS = ("volume ls -q", "image ls -aq", "network ls -q")
 
 
@@ -38,19 +37,20 @@ def git(rounds: int, branches: int) -> dict[str, Any]:
 
 
 def _compare(shop: GitApp, rounds: int) -> dict[str, float]:
-    def after_webhook(commit: str) -> None:
-        shop.notify()
-        _await_deployed(shop, commit)
-
     folder = f"--project-directory={shop.repository.work}"
     from_folder = partial(shop.shoal, "deploy", "--name=twin", "--domain=twin.test", folder)
     (shop.repository.work / ".dockerignore").write_text(".git\n")
     from_folder()
-    ours, theirs = [], []
+    ours, theirs, clock = [], [], SystemClock()
     for page in map(str, range(rounds)):
-        commit = shop.repository.push({"index.html": page})
-        ours.append(_seconds_until(shop, shop.url, page, partial(after_webhook, commit)))
-        theirs.append(_seconds_until(shop, "https://twin.test", page, from_folder))
+        commit, began = shop.repository.push({"index.html": page}), clock.now()
+        shop.notify()
+        ours.append((_await_deployed(shop, commit) - began).total_seconds())
+        began = clock.now()
+        from_folder()
+        theirs.append((clock.now() - began).total_seconds())
+        if (shop.page(), shop.page("https://twin.test")) != (page, page):
+            raise SystemExit(f"an app does not serve page {page}")
     webhook, laptop = statistics.median(ours), statistics.median(theirs)
     return {
         "webhook_seconds": round(webhook, 2),
@@ -59,20 +59,11 @@ def _compare(shop: GitApp, rounds: int) -> dict[str, float]:
     }
 
 
-def _seconds_until(shop: GitApp, url: str, page: str, deploy: Callable[[], object]) -> float:
-    """Return when the new page was first served, but only once the deploy has ended."""
-    with ThreadPoolExecutor(1) as pool:
-        began, deploying = time.monotonic(), pool.submit(deploy)
-        while not deploying.done() and shop.page(url) != page:
-            time.sleep(_PROBE_SECONDS)
-        seconds = time.monotonic() - began
-        deploying.result()
-    return seconds
-
-
-def _await_deployed(shop: GitApp, commit: str) -> None:
+def _await_deployed(shop: GitApp, commit: str) -> datetime:
+    """Return when the leader noted the deploy's success."""
     if (status := shop.result(commit))["State"] != "deployed":
         raise SystemExit(f"{status['Branch']}: {status['State']}: {status['Message']}")
+    return datetime.fromisoformat(status["Ended"])
 
 
 def _left(shop: GitApp, branches: int) -> dict[str, int]:
