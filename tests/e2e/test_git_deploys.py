@@ -109,7 +109,7 @@ def test_risky_change_waits_for_yes(site) -> None:
     notes.add()
     assert notes.push(project("two"))["State"] == "unconfirmed"
     assert "no longer mounted at /data" in notes.sync(status=1)
-    assert "shoal git sync notes" in notes.shoal("status", status=1)
+    assert "shoal git sync notes" in notes.shoal("status")
     assert notes.page() == "one"
     notes.sync("--yes")
     assert notes.page() == "two"

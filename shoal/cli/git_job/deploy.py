@@ -46,8 +46,12 @@ from shoal.model.git.jobs import (
     Untouched,
 )
 
+_TRY_AGAIN = re.compile(r"did not report .*try again$")
+"""A node has just failed, as the last leader may have, and is not marked as down yet."""
+_PAUSES = (4, 8)
 _NOT_REACHED = re.compile(
-    r"registry \S+ (cannot be reached|limits requests)|: no response within \d+ s"
+    rf"{_TRY_AGAIN.pattern}"
+    r"|registry \S+ (cannot be reached|limits requests)|: no response within \d+ s"
     r"|the connection to the cluster was lost"
     r"|error fetching: .*(Failed to connect|Could not resolve host|Connection timed out)"
 )
@@ -73,6 +77,12 @@ async def fetch_and_deploy(
         check_readable(directory, work.path, ignores=lambda _: True)
         checkout.read.clear()
         inputs = partial(inputs_digest, checkout, await file_objects(checkout))
+        for seconds in _PAUSES:
+            result = await _Job(work, inputs, send).run(directory)
+            if not (isinstance(result, Failed) and _TRY_AGAIN.search(result.message)):
+                return result
+            say(f"Trying again in {seconds} s")
+            await asyncio.sleep(seconds)
         return await _Job(work, inputs, send).run(directory)
 
 
