@@ -119,9 +119,8 @@ def test_last_node_that_can_hold_the_address_keeps_it_when_drained(lan: Lan) -> 
         "m1", "service", "update", "-d", "--constraint-rm", f"node.hostname!={spare}", SERVICE
     )
     lan.holder_after(holder)
+    eventually(lambda: lan.cluster.containers_on(holder, SERVICE), lambda left: not left)
     lan.set_availability(holder, "active")
-    state = ("service", "inspect", "--format", "{{.UpdateStatus.State}}", SERVICE)
-    eventually(lambda: lan.cluster.docker("m1", *state), lambda text: "completed" in text)
 
 
 def test_two_holders_are_a_problem_until_they_hear_each_other(lan: Lan) -> None:
