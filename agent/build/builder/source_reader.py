@@ -59,4 +59,4 @@ class SourceReader:
 
 
 def _count_paths(sources: list[Source]) -> int:
-    return sum(1 + len(source.selected or ()) + len(source.hard_links) for source in sources)
+    return sum(1 + len(source.selected or ()) + len(source.entries) for source in sources)

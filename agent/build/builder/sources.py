@@ -30,6 +30,26 @@ _MAX_DEPTH = 400
 _ENTRY = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
 
 
+class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A file, directory, link or device in a source.
+
+    Attributes:
+        path: below the source, such as `a/b`; empty for the source itself.
+        mode: with the file's type, as in `st_mode`.
+        record: all that the digest covers except the path: mode, owners, extended attributes,
+            and the size and content digest or the link's target. No times.
+        size: 0 unless it is a regular file.
+        inode: the same for regular files that are hard links to each other; 0 for a file with
+            one name. It differs between builds, so only compare it within one.
+    """
+
+    path: str
+    mode: int
+    record: bytes
+    size: int = 0
+    inode: int = 0
+
+
 class Source(msgspec.Struct, frozen=True, kw_only=True):
     """One file or directory to copy.
 
@@ -38,14 +58,15 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
         kind: `file` or `dir`.
         digest: the content hash, excluding its name and hard links; see `combined_digest`.
         selected: the paths below a directory that are copied; None: all.
-        hard_links: the inode and source path of each hard-linked file.
+        entries: the source itself, then what is copied below it: sorted by name in each
+            directory, and a directory directly before its contents.
     """
 
     path: str
     kind: str
     digest: str
     selected: frozenset[str] | None = None
-    hard_links: tuple[tuple[int, str], ...] = ()
+    entries: Sequence[Entry] = ()
 
     @property
     def name(self) -> str:
@@ -91,11 +112,11 @@ def combined_digest(sources: Sequence[Source]) -> str:
     digest = hashlib.sha256()
     first_paths: dict[int, str] = {}
     for number, source in enumerate(sources):
-        _hash_fields(digest, source.name, source)
-        for inode, inner in source.hard_links:
-            path = f"{number}{inner}"
-            if first_paths.setdefault(inode, path) != path:
-                _hash_fields(digest, "hard link", path, first_paths[inode])
+        digest.update(_fields(source.name, source))
+        for entry in [entry for entry in source.entries if entry.inode]:
+            path = f"{number}/{entry.path}".removesuffix("/")
+            if first_paths.setdefault(entry.inode, path) != path:
+                digest.update(_fields("hard link", path, first_paths[entry.inode]))
     return f"{sources[0].kind if len(sources) == 1 else 'multi'}:{digest.hexdigest()}"
 
 
@@ -139,49 +160,57 @@ def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> 
         mode = os.fstat(descriptor).st_mode
         if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
             raise InvalidArgument(f"{path} is neither a file nor a directory")
-        tree = _TreeDigest(selected)
+        tree = _TreeReader(selected)
         tree.add(descriptor, "")
         return Source(
             path=path,
             kind="dir" if stat.S_ISDIR(mode) else "file",
-            digest=tree.digest.hexdigest(),
+            digest=_digest(tree.entries),
             selected=selected,
-            hard_links=tuple(tree.hard_links),
+            entries=tree.entries,
         )
     finally:
         os.close(descriptor)
 
 
-class _TreeDigest:
-    """Computes the digest of a file, or of a directory and its selected contents."""
+def _digest(entries: Sequence[Entry]) -> str:
+    digest = hashlib.sha256()
+    for entry in entries:
+        path = os.fsencode(f"/{entry.path}" if entry.path else "")
+        digest.update(b"4\0%b\0%b" % (path, entry.record))  # as `_fields` of path and metadata
+    return digest.hexdigest()
+
+
+class _TreeReader:
+    """Lists a file, or a directory and its selected contents."""
 
     def __init__(self, selected: frozenset[str] | None) -> None:
-        self.digest = hashlib.sha256()
-        self.hard_links: list[tuple[int, str]] = []
+        self.entries: list[Entry] = []
         self._selected = selected
 
     def add(self, descriptor: int, path: str) -> None:
         """Add an open file or directory; `path` is relative to the source."""
         status = os.fstat(descriptor)
-        self._add_metadata(path, status)
+        record = _metadata(status)
         for name in sorted(os.listxattr(descriptor)):
             if name.startswith(KEPT_ATTRIBUTES):
-                _hash_fields(self.digest, name, os.getxattr(descriptor, name).hex())
+                record += _fields(name, os.getxattr(descriptor, name).hex())
         if not stat.S_ISREG(status.st_mode):
+            self.entries.append(Entry(path, status.st_mode, record))
             self._add_entries(descriptor, path)
             return
-        _hash_fields(self.digest, status.st_size, _content_digest(descriptor, status.st_size))
-        if status.st_nlink > 1:
-            self.hard_links.append((status.st_ino, path))
+        record += _fields(status.st_size, _content_digest(descriptor, status.st_size))
+        inode = status.st_ino if status.st_nlink > 1 else 0
+        self.entries.append(Entry(path, status.st_mode, record, status.st_size, inode))
 
     def _add_entries(self, directory: int, parent: str) -> None:
-        if parent.count("/") > _MAX_DEPTH:
+        if parent.count("/") >= _MAX_DEPTH:
             raise InvalidArgument(f"directories are nested over {_MAX_DEPTH} deep")
         with os.scandir(directory) as entries:
             can_open = {entry.name: _is_file_or_directory(entry) for entry in entries}
         for name in sorted(can_open):
-            path = f"{parent}/{name}"
-            if self._selected is not None and path[1:] not in self._selected:
+            path = f"{parent}/{name}" if parent else name
+            if self._selected is not None and path not in self._selected:
                 continue
             if can_open[name]:
                 child = os.open(name, _ENTRY, dir_fd=directory)
@@ -190,14 +219,15 @@ class _TreeDigest:
                 finally:
                     os.close(child)
                 continue
-            entry = os.stat(name, dir_fd=directory, follow_symlinks=False)
-            self._add_metadata(path, entry)
-            is_link = stat.S_ISLNK(entry.st_mode)
-            target = os.readlink(name, dir_fd=directory) if is_link else entry.st_rdev
-            _hash_fields(self.digest, target)
+            status = os.stat(name, dir_fd=directory, follow_symlinks=False)
+            is_link = stat.S_ISLNK(status.st_mode)
+            target = os.readlink(name, dir_fd=directory) if is_link else status.st_rdev
+            record = _metadata(status) + _fields(target)
+            self.entries.append(Entry(path, status.st_mode, record))
 
-    def _add_metadata(self, path: str, status: os.stat_result) -> None:
-        _hash_fields(self.digest, path, status.st_mode, status.st_uid, status.st_gid)
+
+def _metadata(status: os.stat_result) -> bytes:
+    return b"%d\0%d\0%d\0" % (status.st_mode, status.st_uid, status.st_gid)
 
 
 def _is_file_or_directory(entry: os.DirEntry[str]) -> bool:
@@ -222,6 +252,6 @@ def _content_digest(descriptor: int, size: int) -> str:
     return digest.hexdigest()
 
 
-def _hash_fields(digest: "hashlib._Hash", *fields: object) -> None:
-    """Hash one record unambiguously: its fields are counted and NUL-separated."""
-    digest.update(os.fsencode("\0".join(map(str, (len(fields), *fields, "")))))
+def _fields(*fields: object) -> bytes:
+    """Encode one record unambiguously: its fields are counted and NUL-separated."""
+    return os.fsencode("\0".join(map(str, (len(fields), *fields, ""))))
