@@ -38,6 +38,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
         mode: with the file's type, as in `st_mode`.
         record: all that the digest covers except the path: mode, owners, extended attributes,
             and the size and content digest or the link's target. No times.
+        modified: the modification time in whole seconds, as layers have it.
         size: 0 unless it is a regular file.
         inode: the same for regular files that are hard links to each other; 0 for a file with
             one name. It differs between builds, so only compare it within one.
@@ -46,6 +47,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
     path: str
     mode: int
     record: bytes
+    modified: int
     size: int = 0
     inode: int = 0
 
@@ -196,12 +198,14 @@ class _TreeReader:
             if name.startswith(KEPT_ATTRIBUTES):
                 record += _fields(name, os.getxattr(descriptor, name).hex())
         if not stat.S_ISREG(status.st_mode):
-            self.entries.append(Entry(path, status.st_mode, record))
+            self.entries.append(Entry(path, status.st_mode, record, int(status.st_mtime)))
             self._add_entries(descriptor, path)
             return
         record += _fields(status.st_size, _content_digest(descriptor, status.st_size))
         inode = status.st_ino if status.st_nlink > 1 else 0
-        self.entries.append(Entry(path, status.st_mode, record, status.st_size, inode))
+        self.entries.append(
+            Entry(path, status.st_mode, record, int(status.st_mtime), status.st_size, inode)
+        )
 
     def _add_entries(self, directory: int, parent: str) -> None:
         if parent.count("/") >= _MAX_DEPTH:
@@ -223,7 +227,7 @@ class _TreeReader:
             is_link = stat.S_ISLNK(status.st_mode)
             target = os.readlink(name, dir_fd=directory) if is_link else status.st_rdev
             record = _metadata(status) + _fields(target)
-            self.entries.append(Entry(path, status.st_mode, record))
+            self.entries.append(Entry(path, status.st_mode, record, int(status.st_mtime)))
 
 
 def _metadata(status: os.stat_result) -> bytes:

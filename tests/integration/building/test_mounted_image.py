@@ -84,7 +84,7 @@ def test_path_outside_context_or_fifo_is_rejected(context: Path) -> None:
 def test_digest_covers_content_and_mode_but_not_mtime(context: Path) -> None:
     [before] = sources.find_sources(context, "d")
     os.utime(context / "d" / "inner" / "c", (1, 1))
-    assert sources.find_sources(context, "d") == [before]
+    assert sources.find_sources(context, "d")[0].digest == before.digest
     (context / "d" / "inner" / "c").chmod(0o755)
     [after] = sources.find_sources(context, "d")
     assert after.digest != before.digest
