@@ -47,8 +47,7 @@ def main() -> int:
     """Run one benchmark and print its result as a JSON object."""
     parser = argparse.ArgumentParser(prog="scripts/bench", description=__doc__)
     benchmarks = parser.add_subparsers(dest="what", required=True)
-    for name, replicas in (("remove", 50), ("update", 20)):
-        benchmarks.add_parser(name).add_argument("--replicas", type=int, default=replicas)
+    _add_service_benchmarks(benchmarks.add_parser("remove"), benchmarks.add_parser("update"))
     _add_idle_benchmarks(benchmarks.add_parser("idle"), benchmarks.add_parser("memory"))
     schedule_parser = benchmarks.add_parser("schedule")
     for flag, default in (("tasks", 100_000), ("nodes", 5_000), ("more", 100), ("passes", 200)):
@@ -107,6 +106,15 @@ def main() -> int:
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
         print(json.dumps(_MEASURES[arguments.what](arguments)), file=result)
     return 0
+
+
+def _add_service_benchmarks(
+    remove: argparse.ArgumentParser, update: argparse.ArgumentParser
+) -> None:
+    remove.add_argument("--replicas", type=int, default=50)
+    update.add_argument("--replicas", type=int, default=20)
+    update.add_argument("--rounds", type=int, default=5)
+    update.add_argument("--commit", action="append", default=[])
 
 
 def _add_idle_benchmarks(cpu: argparse.ArgumentParser, size: argparse.ArgumentParser) -> None:
@@ -252,7 +260,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "run": lambda arguments: run.run(arguments.rounds),
     "remove": lambda arguments: services.remove(arguments.replicas),
-    "update": lambda arguments: services.update(arguments.replicas),
+    "update": lambda arguments: services.update(
+        arguments.replicas, arguments.rounds, arguments.commit
+    ),
     "memory": lambda arguments: memory.memory(arguments.replicas, arguments.commit),
     "idle": lambda arguments: idle.idle(
         arguments.replicas, arguments.seconds, arguments.commit

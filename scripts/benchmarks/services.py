@@ -2,10 +2,15 @@
 
 import json
 import time
+from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
+from statistics import median
 from typing import Any
 
-from scripts.benchmarks.host import Host, one_host, wait_until
+from scripts.benchmarks.host import Host, one_host, sandbox, wait_until
+from scripts.benchmarks.processor_time import processor_seconds
+from tests.upgrade.versions import earlier
 
 IMAGE = "demo/sleep:1"
 
@@ -40,28 +45,57 @@ def remove(replicas: int) -> dict[str, Any]:
     return {"replicas": replicas, "seconds": round(seconds, 3)}
 
 
-def update(replicas: int) -> dict[str, Any]:
-    """Measure a rolling update, two tasks at a time, until all run the new image."""
+def update(replicas: int, rounds: int, commits: Sequence[str]) -> dict[str, Any]:
+    """Measure rolling updates, two tasks at a time, until all run the new image.
+
+    The versions take turns, so that each round has them under the same conditions.
+    """
     found: dict[str, Any] = {"replicas": replicas, "parallelism": 2}
-    for order in ("stop-first", "start-first"):
-        with one_host() as host:
-            found[order.replace("-", "_") + "_seconds"] = round(
-                _update(host, replicas, order), 3
-            )
+    with ExitStack() as stack:
+        hosts = {"shoal": stack.enter_context(one_host())}
+        for commit in commits:
+            python = str(stack.enter_context(earlier(commit)).python)
+            hosts[commit] = stack.enter_context(sandbox(1, 0, python))[0]
+        for order in ("stop-first", "start-first"):
+            results = [
+                {version: _update(host, replicas, order) for version, host in hosts.items()}
+                for _ in range(rounds)
+            ]
+            found[order] = {
+                version: {
+                    key: round(median(result[version][key] for result in results), 2)
+                    for key in results[0][version]
+                }
+                for version in hosts
+            }
+            for commit in commits:
+                ratios = (
+                    each["shoal"]["seconds"] / each[commit]["seconds"] for each in results
+                )
+                found[order][f"ratio_to_{commit}"] = round(median(ratios), 2)
     return found
 
 
-def _update(host: Host, replicas: int, order: str) -> float:
+def _update(host: Host, replicas: int, order: str) -> dict[str, float]:
+    """Return the update's duration, and the processor time of the daemons."""
     config = {"Parallelism": 2, "Order": order, "Monitor": 1_000_000}
     host.create("bench", replicas, "demo/web:1", UpdateConfig=config)
     wait_until(lambda: host.running("bench") == replicas, "all running")
     service = host.ask("GET", "/services/bench")
     spec = service["Spec"]
     spec["TaskTemplate"]["ContainerSpec"]["Image"] = "demo/web:2"
-    began = time.monotonic()
+    before, began = _processor_times(host), time.monotonic()
     host.ask("POST", f"/services/bench/update?version={service['Version']['Index']}", spec)
     wait_until(lambda: _state(host) == "completed", "update completed")
-    return time.monotonic() - began
+    seconds, after = time.monotonic() - began, _processor_times(host)
+    host.ask("DELETE", "/services/bench")
+    wait_until(lambda: host.containers() == 0, "no container left")
+    return {"seconds": seconds} | {f"{name}_cpu": after[name] - before[name] for name in before}
+
+
+def _processor_times(host: Host) -> dict[str, float]:
+    pids = host.pids()
+    return {name: processor_seconds(pids[name]) for name in ("manager", "agent", "etcd")}
 
 
 def _state(host: Host) -> str:
