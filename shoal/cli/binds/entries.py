@@ -2,8 +2,6 @@
 
 import os
 import stat
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 from msgspec import Struct
@@ -66,7 +64,7 @@ class Source(Struct, frozen=True, kw_only=True):
     path: Path
 
     def path_of(self, name: str) -> str:
-        return f"{self.path}/{name}" if name else str(self.path)
+        return f"{self.path!s}/{name}" if name else str(self.path)
 
     def label_of(self, name: str) -> str:
         text = f"{self.label}/{name}" if name else self.label
@@ -78,15 +76,10 @@ class Source(Struct, frozen=True, kw_only=True):
             " was discarded: stop the program that writes there, and deploy again"
         )
 
-    @contextmanager
-    def reading(self, name: str) -> Iterator[None]:
-        """Convert OS errors from reading an entry into `FailedPrecondition`."""
-        try:
-            yield
-        except (FileNotFoundError, NotADirectoryError) as error:
-            raise self.changed(name) from error
-        except OSError as error:
-            raise self.unreadable(name, error) from error
+    def failure(self, name: str, error: OSError) -> FailedPrecondition:
+        """Explain an error from reading an entry that a listing has found."""
+        is_gone = isinstance(error, FileNotFoundError | NotADirectoryError)
+        return self.changed(name) if is_gone else self.unreadable(name, error)
 
     def unreadable(self, name: str, error: OSError) -> FailedPrecondition:
         needs_root = isinstance(error, PermissionError) and os.geteuid() != 0

@@ -215,22 +215,26 @@ class _Walk:
         if name in self._above_mounts and not os.path.lexists(self._source.path_of(name)):
             self._descend(Entry(name=name, mode=_PLACEHOLDER_DIRECTORY, is_placeholder=True))
             return
-        may_be_tracked = name in self._files or self._is_tracked_directory(name)
-        if (self._scan.root.is_written and not may_be_tracked) or self._is_withheld(name):
+        if (self._scan.root.is_written or self._scan.is_review) and self._is_withheld(name):
             self._leave_out(name)
             return
-        with self._source.reading(name):
+        try:
             found = os.lstat(path := self._source.path_of(name))
             link = os.readlink(path) if stat.S_ISLNK(found.st_mode) else ""
+        except OSError as error:
+            raise self._source.failure(name, error) from error
         entry = entry_of(name, found, link)
-        if entry.is_directory:
-            self._descend(entry)
-        elif not (link or stat.S_ISREG(entry.mode)):
-            self._scan.special.append(name)
-        else:
+        if link or stat.S_ISREG(entry.mode):
             self._add(entry, is_tracked=name in self._files or not self._scan.root.volume)
+        elif entry.is_directory:
+            self._descend(entry)
+        else:
+            self._scan.special.append(name)
 
     def _is_withheld(self, name: str) -> bool:
+        may_be_tracked = name in self._files or self._is_tracked_directory(name)
+        if self._scan.root.is_written and not may_be_tracked:
+            return True
         if not (self._scan.is_review and name) or name in self._above_mounts:
             return False
         if self._scan.git_files is None and not self._scan.root.volume:
@@ -247,32 +251,32 @@ class _Walk:
                 f"{self._source.label} has more than {_MAX_DEPTH} levels of directories"
             )
         self._add(directory, is_tracked=self._is_tracked_directory(directory.name))
-        for name in self._children(directory):
+        prefix = f"{directory.name}/" if directory.name else ""
+        for child in self._children(directory):
             if self._stop.is_set():
                 return
-            if posixpath.basename(name) == ".git":
-                self._scan.repositories.append(name)
+            if child == ".git":
+                self._scan.repositories.append(prefix + child)
             else:
-                self._visit(name)
+                self._visit(prefix + child)
         if self._pending and self._pending[-1] is directory:
             self._pending.pop()
 
     def _children(self, directory: Entry) -> list[str]:
         parent = directory.name
-        names = set()
+        names: set[str] = set()
         if parent in self._above_mounts:
-            planned = self._excluded | self._above_mounts
-            names = {name for name in planned if name and name.rpartition("/")[0] == parent}
+            planned = (path.rpartition("/") for path in self._excluded | self._above_mounts)
+            names = {name for above, _, name in planned if name and above == parent}
         if not directory.is_placeholder:
-            with self._source.reading(parent):
-                try:
-                    found = os.listdir(self._source.path_of(parent))
-                except PermissionError:
-                    if not self._scan.root.is_written or parent in self._above_files:
-                        raise
-                    found, self._scan.left_out.is_complete = [], False
-            names.update(posixpath.join(parent, name) for name in found)
-        return sorted(names, key=os.fsencode)
+            try:
+                names.update(os.listdir(self._source.path_of(parent)))
+            except OSError as error:
+                is_needed = not self._scan.root.is_written or parent in self._above_files
+                if is_needed or not isinstance(error, PermissionError):
+                    raise self._source.failure(parent, error) from error
+                self._scan.left_out.is_complete = False
+        return sorted(names, key=None if all(map(str.isascii, names)) else os.fsencode)
 
     def _add_mount_point(self, name: str) -> None:
         is_file = os.path.isfile(self._source.path_of(name))
@@ -282,7 +286,8 @@ class _Walk:
     def _add(self, entry: Entry, *, is_tracked: bool) -> None:
         if is_tracked:
             self._scan.tracked.append(entry)
-            self._pending += [entry] if entry.is_directory else []
+            if stat.S_ISDIR(entry.mode):
+                self._pending.append(entry)
         elif self._scan.root.is_written:
             self._leave_out(entry.name)
             return

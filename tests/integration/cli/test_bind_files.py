@@ -199,6 +199,18 @@ def test_any_change_alters_digest_and_fails_copy_in_progress(
         check_unchanged(before, threading.Event())
 
 
+@pytest.mark.parametrize("length", [94, 95, 505, 506])
+@pytest.mark.parametrize(("number", "seconds"), [(8**7 - 1, 8**11 - 1), (8**7, -1), (0, 8**11)])
+def test_headers_hold_long_names_and_numbers_of_any_size(
+    tmp_path: Path, length: int, number: int, seconds: int
+) -> None:
+    name, link = "n" * length, "\xe9" * 3 + "l" * length
+    entry = Entry(name=name, mode=0o120777, uid=number, link=link, mtime_ns=seconds * 10**9)
+    [member] = unpack(scan(tmp_path), [entry]).values()
+    found = member.name, member.linkname, member.uid, member.mtime
+    assert found == (f"files/{name}", link, number, seconds)
+
+
 def test_large_file_needs_little_memory_and_must_not_change_while_read(tmp_path: Path) -> None:
     write_files(tmp_path, {"data/dump": ""})
     os.truncate(tmp_path / "data/dump", 32 << 20)
