@@ -2,7 +2,8 @@
 
 A child process (`agent.images.unpack`) unpacks it into `tmp/`. After its diff id was checked,
 a rename puts it in place, so every directory there is complete and correct. `<hex>` is the diff
-id; `<hex>.json` beside the directory holds the layer's size.
+id; `<hex>.json` beside the directory holds the layer's size, and `<hex>.digests` what builds
+have read of its files.
 """
 
 import asyncio
@@ -57,6 +58,11 @@ class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
     full: str = ""
 
 
+def digests_file(layer: Path) -> Path:
+    """Return where builds may keep the digests of a layer's files."""
+    return layer.with_suffix(".digests")
+
+
 class LayerStore:
     """The unpacked layers of one directory. It unpacks up to `parallel` layers at once."""
 
@@ -100,6 +106,7 @@ class LayerStore:
             path.rename(trash)  # atomic: a half-deleted layer must not keep its name
             remove_tree(trash)
         self._size_file(diff_id).unlink(missing_ok=True)
+        digests_file(path).unlink(missing_ok=True)
 
     async def ensure_unpacked(
         self, diff_id: str, blob: str, on_read: Callable[[int], None] = lambda _: None

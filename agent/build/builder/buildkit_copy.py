@@ -165,9 +165,10 @@ class _Finder:
         find = selected_sources.find_sources
         if self._flags.get("parents") == _TRUE:
             find = selected_sources.find_with_parents
-        query = (find, wanted, self._instruction.excludes)
         matches = await self._files.read_sources(
-            self._instruction, origin, query, lambda root: find(root, wanted, self._excludes)
+            self._instruction,
+            origin,
+            lambda root, known: find(root, wanted, self._excludes, known),
         )
         unpacks = name == "ADD" and self._flags.get("unpack") != _FALSE
         return [await self._located(origin.root, source, unpacks=unpacks) for source in matches]

@@ -11,7 +11,7 @@ import lzma
 import os
 import tarfile
 import zlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -21,8 +21,9 @@ from typing_extensions import override
 
 from agent.build.builder import context, http_sources, mounted_image, sources
 from agent.build.builder.context import ContextFiles
+from agent.build.builder.known_files import LayerDigests
 from agent.build.builder.mounted_image import CopyItem, MountedImage
-from agent.build.builder.source_reader import Origin, SourceReader
+from agent.build.builder.source_reader import Find, Origin, SourceReader
 from agent.build.builder.sources import Source
 from agent.images.image import Image
 from agent.images.store import ImageStore
@@ -153,10 +154,11 @@ class BuildFiles:
             image = await self._resolve_from(origin)
         except ClusterError as error:
             raise type(error)(f"invalid from flag value {origin}: {error}") from error
-        layers = " ".join(image.layers if image is not None else ())
-        async with self.mount_image(image) as mounted:
-            digest = hashlib.sha256(layers.encode()).hexdigest()
-            yield Origin(root=mounted.root, version=f"image:{digest}")
+        digest = hashlib.sha256(" ".join(image.layers if image else ()).encode()).hexdigest()
+        layers = await self._images.layers(image.id) if image is not None else ()
+        async with mounted_image.mount_layers(self.new_directory(), layers) as mounted:
+            known = partial(LayerDigests, layers)
+            yield Origin(root=mounted.root, version=f"image:{digest}", load_known=known)
 
     @asynccontextmanager
     async def mount_context(self, path: str) -> AsyncIterator[Origin]:
@@ -165,7 +167,7 @@ class BuildFiles:
         if found is None:
             raise InvalidArgument("there is no build context to mount")
         async with mounted_image.mount_layers(self.new_directory(), [found.root]) as mounted:
-            yield Origin(root=mounted.root, version=found.version)
+            yield Origin(root=mounted.root, load_known=found.load_known)
 
     @asynccontextmanager
     async def find_sources(self, instruction: Instruction) -> AsyncIterator[CopySources]:
@@ -198,8 +200,10 @@ class BuildFiles:
             return [await self.download(wanted, instruction.words[-1])]
         if origin is None:
             raise InvalidArgument(f"{instruction.name} failed: missing build context")
-        root, find = origin.root, partial(sources.find_sources, wanted=wanted)
-        matches = await self.read_sources(instruction, origin, wanted, find)
+        root = origin.root
+        matches = await self.read_sources(
+            instruction, origin, lambda root, known: sources.find_sources(root, wanted, known)
+        )
         can_unpack = instruction.name == "ADD"
         return [
             LocatedSource(
@@ -211,15 +215,11 @@ class BuildFiles:
         ]
 
     async def read_sources(
-        self,
-        instruction: Instruction,
-        origin: Origin,
-        query: Hashable,
-        find: Callable[[Path], list[Source]],
+        self, instruction: Instruction, origin: Origin, find: Find
     ) -> list[Source]:
         """Call `SourceReader.find`, adding the instruction's name to errors."""
         try:
-            return await self.reader.find(origin, query, find)
+            return await self.reader.find(origin, find)
         except NotFound as error:
             where = "" if "from" in instruction.flags else _NOT_IN_CONTEXT
             raise InvalidArgument(f"{instruction.name} failed: {where}{error}") from error

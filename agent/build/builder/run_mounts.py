@@ -104,9 +104,7 @@ class RunMounts:
             return _OpenMount(mount=mount, origin=origin, source=whole)
         try:
             [source] = await self._files.reader.find(
-                origin,
-                ("mount", mount.source),
-                lambda root: [sources.find_path(root, mount.source)],
+                origin, lambda root, known: [sources.find_path(root, mount.source, known=known)]
             )
         except (InvalidArgument, NotFound) as error:
             where = f"in {mount.origin}" if mount.origin else "in the build context"

@@ -10,6 +10,7 @@ import re
 from pathlib import Path
 
 from agent.build.builder import sources
+from agent.build.builder.known_files import KnownFiles
 from agent.build.builder.sources import Source
 from agent.runtime.oci.rootfs import open_inside
 from shoal.model.errors import InvalidArgument, NotFound
@@ -22,7 +23,9 @@ _NEGATED_CLASS = re.compile(r"(\\.)|\[!")
 _BEFORE_WILDCARD = re.compile(r"(?:[^/*?\[\\]+/)*")
 
 
-def find_sources(root: Path, wanted: str, excludes: IgnorePatterns) -> list[Source]:
+def find_sources(
+    root: Path, wanted: str, excludes: IgnorePatterns, known: KnownFiles | None = None
+) -> list[Source]:
     """Return the sources that a path or pattern matches, minus the excluded ones.
 
     Raises:
@@ -37,11 +40,13 @@ def find_sources(root: Path, wanted: str, excludes: IgnorePatterns) -> list[Sour
             names = {path, posixpath.basename(path)}
             if selected is None and any(excludes.is_ignored(excludes.match(n)) for n in names):
                 continue
-        found.append(sources.find_path(root, path, selected))
+        found.append(sources.find_path(root, path, selected, known))
     return found
 
 
-def find_with_parents(root: Path, wanted: str, excludes: IgnorePatterns) -> list[Source]:
+def find_with_parents(
+    root: Path, wanted: str, excludes: IgnorePatterns, known: KnownFiles | None = None
+) -> list[Source]:
     """Return the sources that a path or pattern matches, with their parent directories.
 
     If the path contains `/./`, only the parents after it are copied.
@@ -55,7 +60,7 @@ def find_with_parents(root: Path, wanted: str, excludes: IgnorePatterns) -> list
     for path in sources.find_paths(root, _normalized(base)):
         selected = _select(root, path, _Selection(pattern, excludes))
         if selected:
-            found.append(sources.find_path(root, path, selected))
+            found.append(sources.find_path(root, path, selected, known))
     if not found and not sources.is_pattern(wanted):
         raise NotFound(f"stat {wanted}: file does not exist")
     return found

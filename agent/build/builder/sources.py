@@ -14,17 +14,20 @@ import posixpath
 import re
 import stat
 from collections.abc import Sequence
+from operator import attrgetter
 from pathlib import Path
 
 import msgspec
 from typing_extensions import override
 
 from agent.build.builder.copy_program import KEPT_ATTRIBUTES
+from agent.build.builder.known_files import KnownFile, KnownFiles
 from agent.runtime.oci.rootfs import open_inside
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.path_patterns import PathPattern
 
 _BLOCK = 1 << 20
+_ZEROS = bytes(_BLOCK)
 _WILDCARD = re.compile(r"(?:[^\\]|^)(?:\\\\)*[*?\[]")
 _MAX_DEPTH = 400
 _ENTRY = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O_CLOEXEC
@@ -79,14 +82,14 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
         return f"{self.kind}:{self.digest}"
 
 
-def find_sources(root: Path, wanted: str) -> list[Source]:
+def find_sources(root: Path, wanted: str, known: KnownFiles | None = None) -> list[Source]:
     """Return the sources that a path or pattern matches; none if a pattern matches nothing.
 
     Raises:
         NotFound: the path does not exist.
         InvalidArgument: it is neither a file nor a directory.
     """
-    return [find_path(root, path) for path in find_paths(root, wanted)]
+    return [find_path(root, path, known=known) for path in find_paths(root, wanted)]
 
 
 def is_pattern(wanted: str) -> bool:
@@ -147,8 +150,13 @@ def _names_in(root: Path, path: str) -> list[str]:
         os.close(directory)
 
 
-def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> Source:
-    """Return the file or directory at a literal path.
+def find_path(
+    root: Path,
+    path: str,
+    selected: frozenset[str] | None = None,
+    known: KnownFiles | None = None,
+) -> Source:
+    """Return the file or directory at a literal path. Files that are `known` are not read.
 
     Raises:
         NotFound: the path does not exist.
@@ -162,8 +170,11 @@ def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> 
         mode = os.fstat(descriptor).st_mode
         if not (stat.S_ISDIR(mode) or stat.S_ISREG(mode)):
             raise InvalidArgument(f"{path} is neither a file nor a directory")
-        tree = _TreeReader(selected)
-        tree.add(descriptor, "")
+        tree = _TreeReader(selected, known or KnownFiles(), _real_path(root, descriptor))
+        if stat.S_ISDIR(mode):
+            tree.add_directory(descriptor, "")
+        else:
+            tree.add_only_file(descriptor)
         return Source(
             path=path,
             kind="dir" if stat.S_ISDIR(mode) else "file",
@@ -175,67 +186,123 @@ def find_path(root: Path, path: str, selected: frozenset[str] | None = None) -> 
         os.close(descriptor)
 
 
+def _real_path(root: Path, descriptor: int) -> bytes | None:
+    """Return the path of an open file from the root, without links; None if it has none."""
+    try:
+        path = os.readlink(b"/proc/self/fd/%d" % descriptor)
+    except OSError as error:
+        if error.errno != errno.ENAMETOOLONG:
+            raise
+        return None
+    top = os.fsencode(os.path.realpath(root))
+    return path[len(top) :] if path.startswith(top) else None
+
+
 def _digest(entries: Sequence[Entry]) -> str:
-    digest = hashlib.sha256()
-    for entry in entries:
-        path = os.fsencode(f"/{entry.path}" if entry.path else "")
-        digest.update(b"4\0%b\0%b" % (path, entry.record))  # as `_fields` of path and metadata
+    """Hash each entry's path and metadata as four `_fields`, then the rest of its record."""
+    digest = hashlib.sha256(b"4\0\0" + entries[0].record)
+    for entry in entries[1:]:
+        digest.update(b"4\0/%b\0%b" % (_encoded(entry.path), entry.record))
     return digest.hexdigest()
 
 
 class _TreeReader:
-    """Lists a file, or a directory and its selected contents."""
+    """Lists a file, or a directory and its selected contents; `base` is its real path."""
 
-    def __init__(self, selected: frozenset[str] | None) -> None:
+    def __init__(
+        self, selected: frozenset[str] | None, known: KnownFiles, base: bytes | None
+    ) -> None:
         self.entries: list[Entry] = []
         self._selected = selected
+        self._known = KnownFiles() if base is None else known
+        self._base = base or b""
 
-    def add(self, descriptor: int, path: str) -> None:
-        """Add an open file or directory; `path` is relative to the source."""
-        status = os.fstat(descriptor)
-        record = _metadata(status)
-        for name in sorted(os.listxattr(descriptor)):
-            if name.startswith(KEPT_ATTRIBUTES):
-                record += _fields(name, os.getxattr(descriptor, name).hex())
-        if not stat.S_ISREG(status.st_mode):
-            self.entries.append(Entry(path, status.st_mode, record, int(status.st_mtime)))
-            self._add_entries(descriptor, path)
-            return
-        record += _fields(status.st_size, _content_digest(descriptor, status.st_size))
-        inode = status.st_ino if status.st_nlink > 1 else 0
-        self.entries.append(
-            Entry(path, status.st_mode, record, int(status.st_mtime), status.st_size, inode)
-        )
+    def add_only_file(self, descriptor: int) -> None:
+        directory, _, name = self._base.rpartition(b"/")
+        if (file := self._known.files_in(directory).get(name)) is None:
+            file = read_file(descriptor)
+            self._known.add(directory, name, file)
+        inode = _shared_inode(os.fstat(descriptor))
+        self.entries.append(Entry("", file.mode, file.record, file.modified, file.size, inode))
 
-    def _add_entries(self, directory: int, parent: str) -> None:
+    def add_directory(self, directory: int, parent: str) -> None:
+        """Add an open directory; `parent` is its path below the source."""
         if parent.count("/") >= _MAX_DEPTH:
             raise InvalidArgument(f"directories are nested over {_MAX_DEPTH} deep")
-        with os.scandir(directory) as entries:
-            can_open = {entry.name: _is_file_or_directory(entry) for entry in entries}
-        for name in sorted(can_open):
-            path = f"{parent}/{name}" if parent else name
+        status = os.fstat(directory)
+        record = _metadata(status) + _attributes(directory)
+        self.entries.append(Entry(parent, status.st_mode, record, int(status.st_mtime)))
+        real = self._base + _encoded(f"/{parent}") if parent else self._base
+        known, prefix = self._known.files_in(real), f"{parent}/" if parent else ""
+        with os.scandir(directory) as listed:
+            found = sorted(listed, key=attrgetter("name"))
+        for each in found:
+            name = each.name
+            path = prefix + name
             if self._selected is not None and path not in self._selected:
                 continue
-            if can_open[name]:
+            if each.is_file(follow_symlinks=False):
+                file = known.get(_encoded(name)) or self._read(directory, real, name)
+                inode = _shared_inode(each.stat(follow_symlinks=False)) if file.is_linked else 0
+                self.entries.append(
+                    Entry(path, file.mode, file.record, file.modified, file.size, inode)
+                )
+            elif each.is_dir(follow_symlinks=False):
                 child = os.open(name, _ENTRY, dir_fd=directory)
                 try:
-                    self.add(child, path)
+                    self.add_directory(child, path)
                 finally:
                     os.close(child)
-                continue
+            else:
+                self._add_special(directory, name, path)
+
+    def _add_special(self, directory: int, name: str, path: str) -> None:
+        try:
             status = os.stat(name, dir_fd=directory, follow_symlinks=False)
-            is_link = stat.S_ISLNK(status.st_mode)
-            target = os.readlink(name, dir_fd=directory) if is_link else status.st_rdev
-            record = _metadata(status) + _fields(target)
-            self.entries.append(Entry(path, status.st_mode, record, int(status.st_mtime)))
+        except FileNotFoundError:  # overlay lists a whiteout that has nothing to hide
+            return
+        is_link = stat.S_ISLNK(status.st_mode)
+        target = os.readlink(name, dir_fd=directory) if is_link else status.st_rdev
+        record = _metadata(status) + _fields(target)
+        self.entries.append(Entry(path, status.st_mode, record, int(status.st_mtime)))
+
+    def _read(self, directory: int, real: bytes, name: str) -> KnownFile:
+        descriptor = os.open(name, _ENTRY, dir_fd=directory)
+        try:
+            file = read_file(descriptor)
+        finally:
+            os.close(descriptor)
+        self._known.add(real, _encoded(name), file)
+        return file
+
+
+def read_file(descriptor: int) -> KnownFile:
+    """Describe an open regular file."""
+    status = os.fstat(descriptor)
+    size = status.st_size
+    content = b"2\0%d\0%b\0" % (size, _content_digest(descriptor, size).encode())
+    record = _metadata(status) + _attributes(descriptor) + content
+    return KnownFile(status.st_mode, record, int(status.st_mtime), size, status.st_nlink > 1)
 
 
 def _metadata(status: os.stat_result) -> bytes:
     return b"%d\0%d\0%d\0" % (status.st_mode, status.st_uid, status.st_gid)
 
 
-def _is_file_or_directory(entry: os.DirEntry[str]) -> bool:
-    return entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False)
+def _attributes(descriptor: int) -> bytes:
+    record = b""
+    for name in sorted(os.listxattr(descriptor)):
+        if name.startswith(KEPT_ATTRIBUTES):
+            record += _fields(name, os.getxattr(descriptor, name).hex())
+    return record
+
+
+def _shared_inode(status: os.stat_result) -> int:
+    return status.st_ino if status.st_nlink > 1 else 0
+
+
+def _encoded(name: str) -> bytes:
+    return name.encode() if name.isascii() else os.fsencode(name)  # twice as fast
 
 
 def _content_digest(descriptor: int, size: int) -> str:
@@ -250,7 +317,7 @@ def _content_digest(descriptor: int, size: int) -> str:
                 break
             raise
         block = os.pread(descriptor, min(_BLOCK, size), at)  # a large buffer costs an mmap
-        if block.count(0) != len(block):
+        if not _ZEROS.startswith(block):
             digest.update(f"{at}\0".encode() + block)
         at += _BLOCK
     return digest.hexdigest()

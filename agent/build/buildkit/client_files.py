@@ -9,7 +9,7 @@ import msgspec
 from agent.build.builder import context
 from agent.build.builder.source_reader import Origin
 from agent.build.buildkit.client_session import ClientSession
-from agent.build.buildkit.directory_copy import update_copy
+from agent.build.buildkit.directory_copy import origin_of, update_copy
 from agent.build.buildkit.kept_contexts import KeptContexts
 from agent.build.buildkit.progress import BuildProgress
 from shoal.model.dockerfile.context_paths import absolute
@@ -94,7 +94,7 @@ class ClientDirectory:
                     key = (source.shared_key, *only)
                     return await self._kept.receive(source.name, key, transfer, count)
                 await update_copy(target, (), await transfer.read_list(), transfer, count)
-                return Origin(root=target)
+                return origin_of(target)
 
 
 async def receive_texts(source: LocalSource, names: Sequence[str], root: Path) -> None:

@@ -21,7 +21,7 @@ from proto.buildkit import (
     ssh_pb2_grpc,
 )
 from shoal.common.cluster.rpc import from_status
-from shoal.model.build_protocol import DIFF_COPY_BATCHES
+from shoal.model.build_protocol import DIFF_COPY_BATCHES, LIST_ROWS
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import DEFAULT_DOMAIN
 from shoal.model.formats.registry_auth import RegistryAuth
@@ -84,6 +84,8 @@ class ClientSession:
             *_header("exclude-patterns", exclude),
         ]
         has_batches = DIFF_COPY_BATCHES in self.methods
+        if has_batches:
+            metadata.append((LIST_ROWS, "1"))
         method = DIFF_COPY_BATCHES if has_batches else _DIFF_COPY
         call = self._channel.stream_stream(method)(metadata=metadata)
         try:

@@ -2,50 +2,12 @@
 
 from collections.abc import Sequence
 
-import msgspec
-
+from shoal.model.build_protocol import ListedFile
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats import go_file_mode
 
-_NOT_REGULAR = (
-    go_file_mode.DIRECTORY | go_file_mode.SYMLINK | go_file_mode.FIFO | go_file_mode.SOCKET
-)
 SECOND = 10**9
 _SMALL_FILES, _SMALL_BYTES = 1000, 16 << 20
-
-
-class ListedFile(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A file, directory or link.
-
-    Attributes:
-        mode: with the bits of Go's os.FileMode.
-        modified: in nanoseconds since 1970.
-        link: the target of a symbolic link, or the first path of a hard-linked file.
-        capability: the value of its attribute `security.capability`.
-        change_id: differs after any change of the file; empty if the client does not send it.
-    """
-
-    path: str
-    mode: int
-    uid: int = 0
-    gid: int = 0
-    size: int = 0
-    modified: int = 0
-    link: str = ""
-    capability: bytes = b""
-    change_id: bytes = b""
-
-    @property
-    def is_directory(self) -> bool:
-        return bool(self.mode & go_file_mode.DIRECTORY)
-
-    @property
-    def is_regular(self) -> bool:
-        return not (self.mode & _NOT_REGULAR or self.link)
-
-    @property
-    def is_hard_link(self) -> bool:
-        return bool(self.link) and not self.mode & _NOT_REGULAR
 
 
 def check_tree(files: Sequence[ListedFile]) -> None:
@@ -79,19 +41,19 @@ def unverified_paths(files: Sequence[ListedFile]) -> set[str]:
     nothing: npm, Nix and archives set such times. Other times can be forged too, so a small
     directory is always sent.
     """
-    unknown = [file for file in files if file.is_regular and file.size and not file.change_id]
+    unknown = [file for file in files if not file.change_id and file.is_regular and file.size]
     is_small = len(unknown) <= _SMALL_FILES and sum(f.size for f in unknown) <= _SMALL_BYTES
     return {file.path for file in unknown if is_small or not file.modified % SECOND}
 
 
 def unchanged_paths(before: Sequence[ListedFile], now: Sequence[ListedFile]) -> set[str]:
-    """Return the paths that need no transfer; hard links are always recreated."""
+    """Return the paths that can stay as they are, apart from the attributes of directories."""
     directories = {file.path for file in before if file.is_directory}
     known, unverified = set(before), unverified_paths(now)
-    return {
+    kept = {
         file.path
         for file in now
         if (file.path in directories if file.is_directory else file in known)
-        and not file.is_hard_link
-        and file.path not in unverified
-    }
+    } - unverified
+    links = [file for file in now if file.link and file.is_hard_link]
+    return kept - {file.path for file in links if file.link not in kept}

@@ -11,11 +11,11 @@ from contextlib import suppress
 from typing import Any
 
 import grpc
+import msgspec
 from google.protobuf.message import DecodeError
 
-from agent.build.buildkit.file_lists import ListedFile
 from proto.buildkit import filesync_pb2
-from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
+from shoal.model.build_protocol import CAPABILITY, CHANGE_ID, ListedFile
 from shoal.model.errors import InvalidArgument, Unavailable
 
 _Packet = filesync_pb2.Packet
@@ -25,7 +25,16 @@ _BATCH_BYTES = 2 << 20
 _BATCH_FILES = 256
 """Files requested at once. A client stops reading while its responses are unread."""
 
-Chunks = list[tuple[ListedFile, bytes]]
+_FILES_IN_ONE_REQUEST = 4096
+_ROWS = msgspec.msgpack.Decoder(list[ListedFile])
+
+
+class Chunk(msgspec.Struct, gc=False):
+    """The next part of a file's content."""
+
+    file: ListedFile
+    data: bytes
+    is_last: bool = False
 
 
 class FileTransfer:
@@ -43,51 +52,67 @@ class FileTransfer:
         """Return the client's file list, not yet validated."""
         found: list[ListedFile] = []
         while batch := await self._read_entries():
-            found += map(_listed_file, batch)
+            found += batch
             if len(found) > _MAX_FILES:
                 raise InvalidArgument(f"the directory has more than {_MAX_FILES} files")
         return found
 
-    async def _read_entries(self) -> Sequence[Any]:
+    async def _read_entries(self) -> list[ListedFile]:
         """Return the next entries of the list; none at its end."""
-        packet = await self._read(filesync_pb2.StatBatch)
+        await self._fill(filesync_pb2.StatBatch)
+        packet = self._next()
         if not self._has_batches:
-            return list(packet.stat)
-        return [packet.stat] if packet.HasField("stat") else []
+            return list(map(_listed_file, packet.stat))
+        if not packet.data:
+            return [_listed_file(packet.stat)] if packet.HasField("stat") else []
+        try:
+            return _ROWS.decode(packet.data)
+        except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:
+            raise InvalidArgument(f"the client's list of files is invalid: {error}") from error
 
-    async def read_contents(self, wanted: Mapping[int, ListedFile]) -> AsyncIterator[Chunks]:
+    async def read_contents(
+        self, wanted: Mapping[int, ListedFile]
+    ) -> AsyncIterator[list[Chunk]]:
         """Request files by index, and yield their chunks in batches."""
         numbers = list(wanted)
-        for start in range(0, len(numbers), _BATCH_FILES):
-            sizes = dict.fromkeys(numbers[start : start + _BATCH_FILES], 0)
+        count = _FILES_IN_ONE_REQUEST if self._has_batches else _BATCH_FILES
+        for start in range(0, len(numbers), count):
+            sizes = dict.fromkeys(numbers[start : start + count], 0)
             await self._write([_Packet(type=_REQUEST, ID=number) for number in sizes])
             while sizes:
                 yield await self._read_batch(wanted, sizes)
 
     async def _read_batch(
         self, files: Mapping[int, ListedFile], sizes: dict[int, int]
-    ) -> Chunks:
+    ) -> list[Chunk]:
         """Read a batch of chunks. `sizes` has the bytes received for each incomplete file.
 
         A file may differ from its listed size, like a growing log. But an empty response is how
         clients report a file that they cannot open.
         """
-        chunks: Chunks = []
+        chunks: list[Chunk] = []
+        latest: dict[int, Chunk] = {}
         size = 0
         while sizes and size < _BATCH_BYTES:
-            packet = await self._read()
+            if not self._unread:
+                await self._fill(_Packet)
+            packet = self._next()
             number, data = packet.ID, packet.data
             if packet.type != _DATA or number not in sizes:
                 raise InvalidArgument("the client sent a file that was not requested")
-            if data:
-                chunks.append((files[number], data))
+            if data or number not in latest:
+                latest[number] = Chunk(files[number], data)
+                chunks.append(latest[number])
                 sizes[number] += len(data)
                 size += len(data)
-            elif not sizes.pop(number):
-                raise InvalidArgument(
-                    f"the client cannot read {files[number].path}, or it was emptied or removed"
-                    " during the build: check its permissions, or add it to .dockerignore"
-                )
+            if not data:
+                latest[number].is_last = True
+                if not sizes.pop(number):
+                    raise InvalidArgument(
+                        f"the client cannot read {files[number].path}, or it was emptied or"
+                        " removed during the build: check its permissions, or add it to"
+                        " .dockerignore"
+                    )
         return chunks
 
     async def finish(self) -> None:
@@ -102,10 +127,12 @@ class FileTransfer:
             for message in messages:
                 await self._call.write(message.SerializeToString())
 
-    async def _read(self, kind: Any = _Packet) -> Any:
-        """Return the next packet. One that is a message of its own is parsed as `kind`."""
+    async def _fill(self, kind: Any) -> None:
+        """Wait for a packet. One that is a message of its own is parsed as `kind`."""
         while not self._unread:
             self._unread += await self._read_message(kind)
+
+    def _next(self) -> Any:
         packet = self._unread.popleft()
         if packet.type == _ERROR:
             reason = packet.data.decode(errors="replace")

@@ -5,8 +5,7 @@ build gets its own.
 """
 
 import asyncio
-import hashlib
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from pathlib import Path
@@ -16,30 +15,29 @@ import msgspec
 from agent.build.builder.cache_mounts import CacheMounts
 from agent.build.builder.cache_pruning import LOCAL_SOURCE
 from agent.build.builder.source_reader import Origin
-from agent.build.buildkit.directory_copy import update_copy
-from agent.build.buildkit.file_lists import ListedFile, unverified_paths
+from agent.build.buildkit.directory_copy import origin_of, update_copy
+from agent.build.buildkit.file_lists import unverified_paths
 from agent.build.buildkit.file_sync import FileTransfer
 from agent.runtime.oci.pidfd import boot_id
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.random_values import new_hex_id
+from shoal.model.build_protocol import ListedFile
 
 _MAX_COPIES = 50
 _MAX_AGE = timedelta(days=2)
 
 
-class _Listing(msgspec.Struct, frozen=True):
+class _Listing(msgspec.Struct, frozen=True, array_like=True):
     """The file listing of a cached build context.
+
+    Versions up to 0.3 keep no digests. They store a map under the same name, so each of them
+    and this version replaces a copy that the other has changed.
 
     Attributes:
         boot: the boot ID. Files are not synced to disk, so they are valid only until a reboot.
-        version: identifies the content; see `Origin`.
-        unverified: digest of the files that each build receives again.
     """
 
-    boot: str = ""
-    version: str = ""
-    files: list[ListedFile] = []
-    unverified: str = ""
+    boot: str
+    files: list[ListedFile]
 
 
 class KeptContexts:
@@ -78,34 +76,22 @@ class KeptContexts:
         )
         root, file = directory / "tree", directory / "listing"
         files = await transfer.read_list()
-        listing = _Listing()
-        if self._use_cache:
-            listing = await asyncio.to_thread(_read_listing, file)
-        unverified = await asyncio.to_thread(unverified_paths, files)
-        if not listing.version or listing.files != files or unverified:
+        before = await asyncio.to_thread(_read_listing, file) if self._use_cache else []
+        if not before or before != files or await asyncio.to_thread(unverified_paths, files):
             await self._caches.trim(LOCAL_SOURCE, _MAX_COPIES, _MAX_AGE)
             async with self._caches.changing(directory):
-                await update_copy(root, listing.files, files, transfer, on_received)
-                digest = await uninterrupted(asyncio.to_thread(_digest_of, root, unverified))
-                if (listing.files, listing.unverified) != (files, digest):
-                    listing = _Listing(boot_id(), new_hex_id(), files, digest)
-                    content = msgspec.msgpack.encode(listing)
-                    await uninterrupted(asyncio.to_thread(file.write_bytes, content))
-        return Origin(root=root, version=listing.version)
+                await update_copy(root, before, files, transfer, on_received)
+                await uninterrupted(asyncio.to_thread(_write_listing, file, files))
+        return origin_of(root)
 
 
-def _digest_of(root: Path, paths: Collection[str]) -> str:
-    digest = hashlib.sha256()
-    for path in sorted(paths):
-        with open(f"{root}/{path}", "rb") as content:
-            digest.update(hashlib.file_digest(content, "sha256").digest())
-    return digest.hexdigest()
-
-
-def _read_listing(file: Path) -> _Listing:
+def _read_listing(file: Path) -> list[ListedFile]:
     try:
         listing = msgspec.msgpack.decode(file.read_bytes(), type=_Listing)
     except (FileNotFoundError, msgspec.MsgspecError):
-        return _Listing()
-    # Versions before 0.3 write no digest, and their copies may have stale files.
-    return listing if listing.boot == boot_id() and listing.unverified else _Listing()
+        return []
+    return listing.files if listing.boot == boot_id() else []
+
+
+def _write_listing(file: Path, files: list[ListedFile]) -> None:
+    file.write_bytes(msgspec.msgpack.encode(_Listing(boot_id(), files)))

@@ -10,6 +10,7 @@ from shoal.model.formats.dockerignore import IgnorePatterns, Matched
 from shoal.model.formats.path_patterns import PathPattern
 
 _MAX_LINKS = 40
+_USABLE = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
 
 
 class FileFilter:
@@ -40,9 +41,11 @@ class FileFilter:
 
     def _result(self, path: str) -> tuple[Matched, bool]:
         if path not in self._results:
-            above, _ = self._result(path.rpartition("/")[0])
-            matched = self._patterns.match(self._prefix + path, above)
-            self._results[path] = matched, self._patterns.is_ignored(matched)
+            result = self._result(path.rpartition("/")[0])
+            matched = self._patterns.match(self._prefix + path, result[0])
+            if matched != result[0]:
+                result = matched, self._patterns.is_ignored(matched)
+            self._results[path] = result
         return self._results[path]
 
 
@@ -62,16 +65,17 @@ def list_files(
     on_the_way = {str(above) for path in selected for above in Path(path).parents}
     found: dict[str, os.stat_result] = {}
     ignored: dict[str, os.stat_result] = {}
+    prefix = f"{root}/"
     waiting = [(name, "" in selected) for name in _names(root)]
     while waiting:
         path, is_selected = waiting.pop()
         is_selected = is_selected or path in selected
         if not (is_selected or path in on_the_way):
             continue
-        ignoring = [file_filter for file_filter in filters if file_filter.ignores(path)]
+        ignoring = filters and [each for each in filters if each.ignores(path)]
         if ignoring and any(file_filter.ignores_all_in(path) for file_filter in ignoring):
             continue
-        if (status := _status(f"{root}/{path}")) is None:
+        if (status := _status(prefix + path)) is None:
             continue
         if ignoring:
             ignored[path] = status
@@ -80,7 +84,7 @@ def list_files(
                 found |= _take_parents(path, ignored)
             found[path] = status
         if stat.S_ISDIR(status.st_mode):
-            waiting += [(f"{path}/{name}", is_selected) for name in _names(root / path)]
+            waiting += [(f"{path}/{name}", is_selected) for name in _names(prefix + path)]
     return found
 
 
@@ -92,7 +96,7 @@ def _take_parents(path: str, ignored: dict[str, os.stat_result]) -> dict[str, os
     return dict(reversed(parents))
 
 
-def _names(directory: Path) -> list[str]:
+def _names(directory: Path | str) -> list[str]:
     """Return the names in a directory in reverse order."""
     try:
         return sorted(os.listdir(directory), reverse=True)
@@ -106,8 +110,7 @@ def _status(path: str) -> os.stat_result | None:
         status = os.lstat(path)
     except (FileNotFoundError, NotADirectoryError):
         return None
-    is_usable = stat.S_IFMT(status.st_mode) in (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
-    return status if is_usable else None
+    return status if stat.S_IFMT(status.st_mode) in _USABLE else None
 
 
 def _select(root: Path, patterns: Iterable[str]) -> set[str]:

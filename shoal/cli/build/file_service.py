@@ -4,25 +4,25 @@ import asyncio
 import os
 import stat
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 from urllib.parse import unquote_plus
 
 import grpc
+import msgspec
 from typing_extensions import override
 
 from proto.buildkit import filesync_pb2, filesync_pb2_grpc
 from shoal.cli.build.file_listing import FileFilter, list_files
 from shoal.cli.build.solve_request import CONTEXT
-from shoal.model.build_protocol import CAPABILITY, CHANGE_ID
+from shoal.model.build_protocol import CAPABILITY, CHANGE_ID, LIST_ROWS, ListedFile
 from shoal.model.errors import ClusterError, InvalidArgument
 from shoal.model.formats import go_file_mode
 
 _Packet = filesync_pb2.Packet
 _CHUNK = 1 << 20
 _KINDS = {stat.S_IFDIR: go_file_mode.DIRECTORY, stat.S_IFLNK: go_file_mode.SYMLINK}
-_BATCH_ENTRIES = 500
+_BATCH_ENTRIES = 2000
 _Requests = asyncio.Queue[list[int] | None]
 
 
@@ -75,7 +75,8 @@ class FileService(filesync_pb2_grpc.FileSyncServicer):
             reading = group.create_task(_read_requests(stream, wanted), name="file requests")
             try:
                 files = await asyncio.to_thread(_describe, root, filters, only)
-                await _send(stream, root, files, wanted)
+                await _send_list(stream, files, as_rows=bool(_header(context, LIST_ROWS)))
+                await _send_contents(stream, root, files, wanted)
             except OSError as error:
                 await _send_error(stream, f"cannot read {error.filename}: {error.strerror}")
             except ClusterError as error:
@@ -99,44 +100,71 @@ async def _read_requests(stream: _Stream, wanted: _Requests) -> None:
     wanted.put_nowait(None)
 
 
-def _describe(root: Path, filters: Sequence[FileFilter], only: Sequence[str]) -> list[Any]:
+def _describe(
+    root: Path, filters: Sequence[FileFilter], only: Sequence[str]
+) -> list[ListedFile]:
     """Return the file list for the builder. As with buildx, root owns all files."""
-    files = []
+    files, prefix = [], f"{root}/"
     for path, status in list_files(root, filters, only).items():
-        mode = status.st_mode
+        kind, modified = stat.S_IFMT(status.st_mode), status.st_mtime_ns
+        mode = _KINDS.get(kind, 0) | go_file_mode.from_permissions(status.st_mode)
+        if kind == stat.S_IFREG:
+            extra = _capability(prefix + path), _change_id(status)
+            file = ListedFile(path, mode, 0, 0, status.st_size, modified, "", *extra)
+        else:
+            link = os.readlink(prefix + path) if kind == stat.S_IFLNK else ""
+            file = ListedFile(path, mode, modified=modified, link=link)
         try:
-            described = filesync_pb2.Stat(
-                path=path,
-                mode=_KINDS.get(stat.S_IFMT(mode), 0) | go_file_mode.from_permissions(mode),
-                size=status.st_size if stat.S_ISREG(mode) else 0,
-                modTime=status.st_mtime_ns,
-                linkname=os.readlink(root / path) if stat.S_ISLNK(mode) else "",
-                xattrs=_attributes(f"{root}/{path}", status) if stat.S_ISREG(mode) else None,
-            )
+            (path + file.link).encode()
         except UnicodeError as error:
             raise InvalidArgument(
                 f"the name {path} is not UTF-8: rename the file, or add it to .dockerignore"
             ) from error
-        files.append(described)
+        files.append(file)
     return files
 
 
-def _attributes(path: str, status: os.stat_result) -> dict[str, bytes]:
-    """Return a file's xattrs: its capabilities, and a ctime-based change ID."""
-    found = {}
-    if status.st_ctime_ns % 10**9:  # whole seconds are too coarse to show every change
-        found[CHANGE_ID] = f"{status.st_ino}:{status.st_ctime_ns}".encode()
-    if hasattr(os, "getxattr"):  # only Linux has it
-        with suppress(OSError):  # no capabilities, or no xattr support
-            found[CAPABILITY] = os.getxattr(path, CAPABILITY)
-    return found
+def _change_id(status: os.stat_result) -> bytes:
+    """Return a file's inode and ctime, unless whole seconds make that too coarse."""
+    changed = status.st_ctime_ns
+    return b"%d:%d" % (status.st_ino, changed) if changed % 10**9 else b""
 
 
-async def _send(stream: _Stream, root: Path, files: Sequence[Any], wanted: _Requests) -> None:
+def _capability(path: str) -> bytes:
+    if not hasattr(os, "listxattr"):  # only Linux has it
+        return b""
+    try:
+        return os.getxattr(path, CAPABILITY) if CAPABILITY in os.listxattr(path) else b""
+    except OSError:  # no xattr support, or the file is gone
+        return b""
+
+
+async def _send_list(stream: _Stream, files: Sequence[ListedFile], *, as_rows: bool) -> None:
     for start in range(0, len(files), _BATCH_ENTRIES):
-        entries = files[start : start + _BATCH_ENTRIES]
-        await stream.write([_Packet(type=_Packet.PACKET_STAT, stat=file) for file in entries])
+        part = files[start : start + _BATCH_ENTRIES]
+        if as_rows:
+            packets = [_Packet(type=_Packet.PACKET_STAT, data=msgspec.msgpack.encode(part))]
+        else:
+            packets = [_Packet(type=_Packet.PACKET_STAT, stat=_stat(file)) for file in part]
+        await stream.write(packets)
     await stream.write([_Packet(type=_Packet.PACKET_STAT)])
+
+
+def _stat(file: ListedFile) -> Any:
+    attributes = {CHANGE_ID: file.change_id, CAPABILITY: file.capability}
+    return filesync_pb2.Stat(
+        path=file.path,
+        mode=file.mode,
+        size=file.size,
+        modTime=file.modified,
+        linkname=file.link,
+        xattrs={name: value for name, value in attributes.items() if value},
+    )
+
+
+async def _send_contents(
+    stream: _Stream, root: Path, files: Sequence[ListedFile], wanted: _Requests
+) -> None:
     while (numbers := await wanted.get()) is not None:
         batches = _contents(root, files, numbers)
         while packets := await asyncio.to_thread(next, batches, None):
@@ -144,11 +172,13 @@ async def _send(stream: _Stream, root: Path, files: Sequence[Any], wanted: _Requ
     await stream.write([_Packet(type=_Packet.PACKET_FIN)])
 
 
-def _contents(root: Path, files: Sequence[Any], numbers: Sequence[int]) -> Iterator[list[Any]]:
+def _contents(
+    root: Path, files: Sequence[ListedFile], numbers: Sequence[int]
+) -> Iterator[list[Any]]:
     """Yield the packets of the requested files, about one chunk's bytes at a time."""
     packets, size = [], 0
     for number in numbers:
-        if number >= len(files) or files[number].mode & sum(_KINDS.values()):
+        if number >= len(files) or not files[number].is_regular:
             raise InvalidArgument(f"the builder requested entry {number}, which is not a file")
         for data in _chunks(f"{root}/{files[number].path}"):
             packets.append(_Packet(type=_Packet.PACKET_DATA, ID=number, data=data))
@@ -181,11 +211,14 @@ def _chunks(path: str, offset: int = 0) -> Iterator[bytes]:
 
 
 def _read_chunk(path: str, offset: int) -> tuple[bytes, bool]:
-    """Return a chunk, and whether it has filled its buffer, so that more may follow."""
-    with open(path, "rb") as file:
-        left = os.fstat(file.fileno()).st_size - offset
+    """Return a chunk, and whether more may follow, because it did not end with the file."""
+    descriptor = os.open(path, os.O_RDONLY)  # `open` would take as long as all the rest
+    try:
+        left = os.fstat(descriptor).st_size - offset
         size = min(left + 1, _CHUNK) if left > 0 else _CHUNK  # a large buffer costs an mmap
-        if offset:
-            file.seek(offset)
-        data = file.read(size)
-    return data, len(data) == size
+        data = os.pread(descriptor, size, offset)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, path) from error
+    finally:
+        os.close(descriptor)
+    return data, bool(data) and len(data) != left

@@ -14,4 +14,6 @@ def from_permissions(mode: int) -> int:
 
 def to_permissions(mode: int) -> int:
     """Return the Unix permissions of Go's mode, with setuid, setgid and sticky."""
+    if not mode >> 9:
+        return mode
     return mode & 0o777 | sum(special for bit, special in _SPECIAL_BITS if mode & bit)

@@ -24,15 +24,17 @@ class PathPattern:
         self._repeated = 0  # tokens that may match any number of characters
         self._optional_directories = 0  # where a `**/` begins
         self._tokens_by_char: dict[str, int] = {}
+        self._literals = [""]  # the runs of plain characters
         at = 0
         while at < len(text):
             at = self._read_token(at)
+        self._required = max(self._literals, key=len)
 
     def matches(self, path: str) -> bool:
         """Whether the pattern matches the whole path."""
         if self._is_plain:
             return path == self._text
-        return bool(self._follow(path) >> len(self._accepts) & 1)
+        return self._required in path and bool(self._follow(path) >> len(self._accepts) & 1)
 
     def may_match_below(self, directory: str) -> bool:
         """Whether any path below a directory can match."""
@@ -73,11 +75,13 @@ class PathPattern:
             return end
         if char == "\\" and at + 1 < len(text):
             at += 1
-        self._add(_literal(text[at]))
+        self._accepts.append(_literal(text[at]))
+        self._literals[-1] += text[at]
         return at + 1
 
     def _add(self, accepts: _Accepts) -> None:
         self._accepts.append(accepts)
+        self._literals.append("")
 
     def _add_repeated(self, accepts: _Accepts) -> None:
         """Add a token that matches any number of characters, merging adjacent ones."""

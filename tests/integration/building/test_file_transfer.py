@@ -12,6 +12,7 @@ import pytest
 
 from agent.build.builder.cache_mounts import CacheMounts
 from agent.build.builder.sources import combined_digest, find_sources
+from agent.build.buildkit import client_session
 from agent.build.buildkit.client_session import ClientSession
 from agent.build.buildkit.kept_contexts import KeptContexts
 from proto.buildkit import filesync_pb2_grpc
@@ -41,7 +42,9 @@ class Builder:
             session(self, methods, "").directory("context") as transfer,
         ):
             kept = KeptContexts(self._caches, stack)
-            return (await kept.receive("context", ("key",), transfer, lambda _: None)).root
+            copy = await kept.receive("context", ("key",), transfer, lambda _: None)
+        assert find_sources(copy.root, ".", copy.load_known()) == find_sources(copy.root, ".")
+        return copy.root
 
     def stream_stream(self, method: str) -> Any:
         return self._channel.stream_stream(method, self._count, self._count)
@@ -82,6 +85,14 @@ async def test_many_files_need_few_messages(builder: Builder, context: Path) -> 
         (context / "d" / str(number)).write_text(str(number))
     assert digest(await builder.receive(has_batches=True)) == digest(context)
     assert builder.messages < 15
+
+
+async def test_list_arrives_without_rows_as_between_versions(
+    builder: Builder, context: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client_session, "LIST_ROWS", "unknown")
+    (context / "file").write_text("content")
+    assert digest(await builder.receive(has_batches=True)) == digest(context)
 
 
 @both_methods

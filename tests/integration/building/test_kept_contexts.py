@@ -11,12 +11,14 @@ import grpc
 import msgspec
 import pytest
 
+from agent.build.builder import sources
 from agent.build.builder.cache_mounts import CacheMounts
 from agent.build.builder.cache_pruning import LOCAL_SOURCE
 from agent.build.builder.source_reader import Origin, SourceReader
-from agent.build.builder.sources import combined_digest, find_sources
+from agent.build.builder.sources import Source, combined_digest, find_sources
 from agent.build.buildkit.file_sync import FileTransfer
 from agent.build.buildkit.kept_contexts import KeptContexts
+from agent.runtime.oci.pidfd import boot_id
 from proto.buildkit.filesync_pb2 import Packet, Stat
 from shoal.common.clock import SystemClock
 from shoal.model.build_protocol import CHANGE_ID
@@ -68,6 +70,19 @@ async def receive(
         return await kept.receive("context", ("key",), FileTransfer(client), lambda _: None)
 
 
+def times(found: list[Source]) -> list[int]:
+    return [entry.modified for entry in found[0].entries[1:]]
+
+
+async def sources_of(copy: Origin, wanted: str = ".") -> list[Source]:
+    """Return sources as a build finds them, after comparing them with the files themselves."""
+    found = await SourceReader().find(
+        copy, lambda root, known: find_sources(root, wanted, known)
+    )
+    assert found == find_sources(copy.root, wanted)
+    return found
+
+
 async def test_any_file_type_can_be_replaced_by_any_other(caches: CacheMounts) -> None:
     forms = [
         [],
@@ -78,16 +93,22 @@ async def test_any_file_type_can_be_replaced_by_any_other(caches: CacheMounts) -
         [file("x", link="a")],
         [file("x", FIFO)],
         [file("x", SOCKET)],
+        [file("x", 1 << 23, change="2")],
+        [file("x", change="3"), file("y", link="x")],
+        [file("x", link="a"), file("y", link="a")],
+        [file("x", DIRECTORY | 1 << 22, time=10**9), file("x/y", DIRECTORY), file("x/y/z")],
     ]
     others = (file("a"), file("d", DIRECTORY))
     for now in forms:
         fresh = await receive(caches, Client(*others, *now), use_cache=False)
-        wanted = combined_digest(find_sources(fresh.root, "."))
+        wanted = await sources_of(fresh)
         for before in forms:
-            await receive(caches, Client(*others, *before))
+            await sources_of(await receive(caches, Client(*others, *before)))
             client = Client(*others, *now)
             copy = await receive(caches, client)
-            assert combined_digest(find_sources(copy.root, ".")) == wanted
+            found = await sources_of(copy)
+            assert combined_digest(found) == combined_digest(wanted)
+            assert times(found) == times(wanted)
             assert "a" not in client.requested
 
 
@@ -99,12 +120,33 @@ async def test_hard_links_and_times_follow_a_change(caches: CacheMounts) -> None
     assert (copy.root / "d").stat().st_mtime == 5
 
 
-async def test_unchanged_files_are_not_read_again(caches: CacheMounts) -> None:
-    reader, read = SourceReader(), []
-    for time in (1, 1, 2, 2):
-        origin = await receive(caches, Client(file("a", time=time)))
-        read.append(await reader.find(origin, "a", lambda root: find_sources(root, "a")))
-    assert read[0] is read[1] is not read[2] is read[3]
+async def test_received_files_are_not_read_again(
+    caches: CacheMounts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    others = (file("d", DIRECTORY), file("d/b"), file("l", SYMLINK, link="d"))
+    monkeypatch.setattr(sources, "read_file", None)
+    for time in (1, 1, 2):
+        copy = await receive(caches, Client(file("a", time=time), *others))
+        for wanted in (".", "a", "l", "l/b", "*"):
+            assert find_sources(copy.root, wanted, copy.load_known())
+
+
+async def test_damaged_digests_are_not_used(caches: CacheMounts) -> None:
+    copy = await receive(caches, Client(file("a")))
+    stored = copy.root.with_name("tree.digests")
+    whole = stored.read_bytes()
+    for content in (b"", bytes(4), whole[:-1], whole[:-30] + bytes(10) + whole[-20:]):
+        stored.write_bytes(content)
+        await sources_of(copy)
+
+
+async def test_interrupted_update_leaves_no_stale_digest(caches: CacheMounts) -> None:
+    await receive(caches, Client(file("a"), file("b")))
+    with pytest.raises(ClusterError, match="cannot read"):
+        await receive(caches, Client(file("a", change="2"), file("b"), content=b""))
+    copy = await receive(caches, Client(file("a"), file("b"), content=b"ho"))
+    await sources_of(copy)
+    assert (copy.root / "a").read_bytes() == b"ho"
 
 
 @pytest.mark.parametrize(
@@ -119,29 +161,32 @@ async def test_unchanged_files_are_not_read_again(caches: CacheMounts) -> None:
 async def test_new_content_with_the_same_size_and_time_arrives(
     caches: CacheMounts, before: str, after: str, name: str, use_cache: bool
 ) -> None:
-    first = await receive(caches, Client(file("a", change=before)), "app")
+    first = await sources_of(await receive(caches, Client(file("a", change=before)), "app"))
     changed = Client(file("a", change=after), content=b"ho")
     copy = await receive(caches, changed, name, use_cache=use_cache)
     assert (copy.root / "a").read_bytes() == b"ho"
-    assert copy.version != first.version
+    assert combined_digest(await sources_of(copy)) != combined_digest(first)
 
 
 async def test_large_context_resends_only_files_with_whole_second_times(
     caches: CacheMounts,
 ) -> None:
     files = (file("large", size=1 << 30, change=""), file("npm", time=10**9, change=""))
-    first, again = await receive(caches, Client(*files)), Client(*files)
-    assert (await receive(caches, again)).version == first.version
+    first, again = await sources_of(await receive(caches, Client(*files))), Client(*files)
+    assert combined_digest(await sources_of(await receive(caches, again))) == combined_digest(
+        first
+    )
     assert again.requested == ["npm"]
 
 
 async def test_copy_of_an_earlier_version_is_not_used(caches: CacheMounts) -> None:
     listing = (await receive(caches, Client(file("a")))).root.with_name("listing")
-    fields = msgspec.msgpack.decode(listing.read_bytes())
-    del fields["unverified"]
+    _, files = msgspec.msgpack.decode(listing.read_bytes())
+    fields = {"boot": boot_id(), "version": "1", "files": files, "unverified": "2"}
     listing.write_bytes(msgspec.msgpack.encode(fields))
     copy = await receive(caches, Client(file("a"), content=b"ho"))
     assert (copy.root / "a").read_bytes() == b"ho"
+    await sources_of(copy)
 
 
 @pytest.mark.parametrize("listed_size", [1, 3])
@@ -150,6 +195,7 @@ async def test_file_may_grow_or_shrink_while_it_is_sent(
 ) -> None:
     copy = await receive(caches, Client(file("log", size=listed_size)))
     assert (copy.root / "log").read_bytes() == b"hi"
+    await sources_of(copy)
 
 
 async def test_unreadable_file_is_not_copied_as_empty(caches: CacheMounts) -> None:

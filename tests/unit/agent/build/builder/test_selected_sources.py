@@ -1,5 +1,7 @@
 """Source files that COPY selects with `--exclude` and `--parents`."""
 
+import hashlib
+import os
 from pathlib import Path
 
 import pytest
@@ -85,3 +87,19 @@ def test_missing_source_is_an_error(tree: Path) -> None:
         find_sources(tree, "none", IgnorePatterns(["a"]))
     with pytest.raises((NotFound, InvalidArgument)):
         find_sources(tree, "out/hostname", IgnorePatterns([]))
+
+
+def test_digest_keeps_its_value_so_that_an_upgrade_rebuilds_nothing(tmp_path: Path) -> None:
+    (tmp_path / "d").mkdir(mode=0o700)
+    (tmp_path / "d" / "é").touch(0o600)
+    (tmp_path / "d" / "é").write_text("x")
+    (tmp_path / "d" / "link").symlink_to("é")
+    owners = f"{os.getuid()}\0{os.getgid()}\0"
+    content = hashlib.sha256(b"0\0x").hexdigest()
+    records = (
+        f"4\0\0{0o40700}\0{owners}",
+        f"4\0/link\0{0o120777}\0{owners}1\0é\0",
+        f"4\0/é\0{0o100600}\0{owners}2\0{1}\0{content}\0",
+    )
+    [source] = find_sources(tmp_path, "d", IgnorePatterns([]))
+    assert source.digest == hashlib.sha256("".join(records).encode()).hexdigest()
