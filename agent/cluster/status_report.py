@@ -2,9 +2,9 @@
 
 One update is in flight at a time; statuses that arrive meanwhile go into the next one, only the
 newest per task. A new session gets all statuses again, which is cheap and repairs any loss.
-While many tasks are starting, updates are spaced out, because each one costs the managers a
-write and a pass of their control loop. Filled by the task managers, sent by
-`agent.cluster.session`.
+Each update costs the managers a write and a pass of their control loop. So a step on the way to
+running waits briefly for the next, and updates are spaced out while many tasks start. Filled
+by the task managers, sent by `agent.cluster.session`.
 """
 
 import math
@@ -18,6 +18,8 @@ from shoal.model.states import TaskState, is_terminal
 MANY_STARTS = 6
 SPACING_SECONDS = 0.2
 """The time between updates while `MANY_STARTS` tasks are starting; no task's end waits."""
+STEP_SECONDS = 0.1
+"""How long a status before RUNNING waits, unless another status is sent."""
 _TIMER_SLACK = 0.001  # the loop rounds its timers
 _STARTING = frozenset({TaskState.ACCEPTED, TaskState.PREPARING, TaskState.STARTING})
 
@@ -32,12 +34,16 @@ class Reports:
         self._sent: tuple[TaskID, ...] = ()
         self._sequence = 0
         self._starting: set[TaskID] = set()
-        self._spaced_until = -math.inf
+        self._spaced_until = self._waits_until = -math.inf
         self.wake: Callable[[], None] | None = None
 
     def put(self, task: TaskID, status: TaskStatus) -> None:
         """Set a task's newest status."""
         due = self.due
+        if status.state >= TaskState.RUNNING:
+            self._waits_until = -math.inf
+        elif not self._waiting:
+            self._waits_until = monotonic() + STEP_SECONDS
         self._newest[task] = status
         self._waiting[task] = None
         if status.state in _STARTING:
@@ -59,7 +65,7 @@ class Reports:
         """Reset for a new session: all statuses are sent again."""
         self._sequence = 0
         self._sent = ()
-        self._spaced_until = -math.inf
+        self._spaced_until = self._waits_until = -math.inf
         self._waiting = dict.fromkeys(self._newest)
 
     @property
@@ -67,7 +73,8 @@ class Reports:
         """When `take` has an update, by `monotonic`; infinite if idle or one is in flight."""
         if self._sent or not self._waiting:
             return math.inf
-        return self._spaced_until if len(self._starting) >= MANY_STARTS else -math.inf
+        is_busy = len(self._starting) >= MANY_STARTS
+        return max(self._waits_until, self._spaced_until if is_busy else -math.inf)
 
     def take(self) -> tuple[int, Mapping[TaskID, TaskStatus]] | None:
         """Return the next update and its number; None if none is due."""

@@ -143,7 +143,7 @@ async def test_status_ack_is_handled_while_assignments_are_applied() -> None:
     async def test() -> None:
         wire.assign(1, "a")
         await host.begun.wait()
-        reports.put(TaskID("a"), TaskStatus(state=TaskState.STARTING))
+        reports.put(TaskID("a"), TaskStatus(state=TaskState.RUNNING))
         await until(lambda: wire.sent[-1].WhichOneof("said") == "status")
         ack = dispatcher_pb2.StatusAck(sequence=wire.sent[-1].status.sequence)
         wire.say(dispatcher_pb2.ManagerMessage(status_ack=ack))

@@ -1,10 +1,10 @@
-"""A session combines the statuses of many starting tasks, and delays no others."""
+"""A session combines the statuses of starting tasks, and delays no others."""
 
 import asyncio
 
 import pytest
 
-from agent.cluster.status_report import MANY_STARTS, SPACING_SECONDS, Reports
+from agent.cluster.status_report import MANY_STARTS, SPACING_SECONDS, STEP_SECONDS, Reports
 from proto import dispatcher_pb2
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
@@ -77,5 +77,21 @@ async def test_ended_task_or_one_of_few_is_reported_at_once(count, state):
         await until(lambda: reports.all_acknowledged)
         put(reports, 1, state)
         await until(lambda: wire.updates[1:] == [["1"]])
+
+    await talking(wire, Host(), reports, test)
+
+
+@pytest.mark.parametrize(("last", "seconds"), [("RUNNING", 0), ("STARTING", STEP_SECONDS)])
+async def test_steps_of_a_quick_start_are_one_update(last, seconds):
+    wire, reports = AcknowledgingWire(), Reports()
+
+    async def test():
+        await asyncio.sleep(1)
+        for state in ("ACCEPTED", "PREPARING", "READY", last):
+            await asyncio.sleep(STEP_SECONDS / 5)
+            assert wire.updates == []
+            put(reports, 1, TaskState[state])
+        await asyncio.sleep(seconds)
+        await until(lambda: wire.updates == [["1"]])
 
     await talking(wire, Host(), reports, test)
