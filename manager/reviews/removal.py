@@ -9,11 +9,12 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
+from typing import TypeVar
 
 import msgspec
 
 from manager.access.deployer_images import record_key
-from manager.access.ownership import has_traces, kept_specs
+from manager.access.ownership import has_traces, is_named_for, kept_specs, known_apps
 from manager.apps.commands.removal import AppRemover
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
@@ -50,6 +51,7 @@ _LONGEST_SLEEP = 600.0
 """The wall clock may change meanwhile."""
 _AGAIN_SECONDS, _NODE_DOWN_SECONDS, _REPORT_SECONDS, _REQUEST_SECONDS = 1.0, 10.0, 30.0, 300.0
 _BATCH, _ANSWER_BYTES = 100, 1 << 20
+_Record = TypeVar("_Record", OutdatedCopy, VolumeClaim)
 
 
 class _Volume(msgspec.Struct, frozen=True, rename="pascal"):
@@ -131,9 +133,9 @@ class ReviewRemoval:
             node, "GET", build_target("/volumes", query={"filters": filters})
         )
         names = {one.name for one in msgspec.json.decode(listed, type=_Volumes).volumes or ()}
-        names |= {
-            one.volume for one in _outdated_copies(self._view, app) if one.node_id == node.id
-        }
+        # Anonymous volumes have no label, so `AppRemover` has recorded them.
+        copies = _of_services(self._view, OutdatedCopy, app)
+        names |= {copy.volume for copy in copies if copy.node_id == node.id}
         for name in sorted(names):
             with suppress(NotFound):
                 target = build_target(VOLUME_REMOVE.path(), query={"name": name})
@@ -160,9 +162,10 @@ class ReviewRemoval:
         await self._view.wait_for(outcome.revision)
 
 
-def _outdated_copies(view: View, app: str) -> list[OutdatedCopy]:
-    """Return the app's anonymous volumes, which have no label; `AppRemover` records them so."""
-    return [copy for copy in view.all_keyed(OutdatedCopy) if copy.service.startswith(f"{app}_")]
+def _of_services(view: View, kind: type[_Record], app: str) -> list[_Record]:
+    """Return the records of the app's removed services, which are known only by name."""
+    apps = known_apps(view)
+    return [one for one in view.all_keyed(kind) if is_named_for(one.service, app, apps)]
 
 
 def _made_images(view: View, app: str) -> tuple[str, ...]:
@@ -195,10 +198,8 @@ def _records(view: View, review: ReviewApp) -> Iterator[KeyedObject]:
     for certificate in view.all_keyed(Certificate):
         if certificate.source is Source.ACME and all(map(is_own, certificate.names)):
             yield certificate
-    yield from _outdated_copies(
-        view, app
-    )  # those of a removed node would stay, like its claims
-    yield from (one for one in view.all_keyed(VolumeClaim) if one.service.startswith(f"{app}_"))
+    yield from _of_services(view, OutdatedCopy, app)  # those of a removed node would stay
+    yield from _of_services(view, VolumeClaim, app)
     built = (parse_reference(name) for name in _made_images(view, app))
     keys = {record_key(image) for image in built if image.familiar_name.startswith(f"{app}-")}
     yield from filter(None, (view.keyed(DeployerImages, key) for key in sorted(keys)))

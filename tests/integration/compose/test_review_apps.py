@@ -47,6 +47,7 @@ from shoal.model.git.sources import GitBranch
 from shoal.model.ingress.routes import urls_of
 from shoal.model.states import NodeState
 from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.volumes.locations import OutdatedCopy
 from tests.controllers import run_controller
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp, with_app
 from tests.unit.manager.api.manager_api import WORKER
@@ -392,6 +393,29 @@ async def test_removal_waits_for_a_node_and_a_new_leader_leaves_nothing(reviews:
     assert not reviews.volumes
     assert not reviews.traces()
     await reviews.deploy()
+
+
+@with_reviews
+async def test_removal_keeps_the_volumes_of_an_app_with_a_longer_name(reviews: Reviews):
+    await reviews.deploy(PLAIN)
+    other = f"{NAME}_x"
+    user = AppUser(id=AppUser.id_for("u"), name="u", role=Role.DEPLOYER, apps=(other,))
+    copy = OutdatedCopy(
+        id=f"{OutdatedCopy.table}/{WORKER}/data",
+        volume="data",
+        node_id=WORKER,
+        hostname="w1",
+        service=f"{other}_db",
+        moved_to="m1",
+    )
+    for record in (user, copy):
+        await reviews.cluster.manager.create(record)
+    await reviews.end()
+    with patch.object(Agent, "fetch", autospec=True, return_value=(200, b"{}")) as fetch:
+        async with reviews.leading():
+            await asyncio.sleep(300)
+    assert not reviews.memory.keyed(ReviewApp, NAME)
+    assert "DELETE" not in [call.args[1].method for call in fetch.call_args_list]
 
 
 @with_reviews
