@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from manager.apps.records.git_deploys import obstacle
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.versions import followed_version, overruled, stored_versions
-from manager.git.branches import LIVE, UNFINISHED, queued, successor
+from manager.git.branches import UNFINISHED, queued, successor
 from manager.view import View, is_stopped
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.git_sources import LIVE, BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import ENGINE_API
 from shoal.model.git.jobs import Deployed, Failed, GitResult, Unconfirmed, Untouched

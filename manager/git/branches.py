@@ -16,7 +16,6 @@ from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
-LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
 UNFINISHED = (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.RETRYING)
 
 

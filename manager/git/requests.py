@@ -11,7 +11,7 @@ from manager.agents.git_jobs import RunGitJob
 from manager.apps.records.git_deploys import is_removed
 from manager.apps.status.app import app_status
 from manager.control.operations import Operations
-from manager.git.branches import LIVE, branches_of, deletion, queued, successor, wants_review
+from manager.git.branches import branches_of, deletion, queued, successor, wants_review
 from manager.git.credentials import (
     Credentials,
     credentials_of,
@@ -29,7 +29,7 @@ from manager.store.keyed_changes import put
 from manager.view import awaits_take_over, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
-from shoal.model.api.git_sources import BranchState, SourceRequest, SyncRequest
+from shoal.model.api.git_sources import LIVE, BranchState, SourceRequest, SyncRequest
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import counted, utc_text

@@ -6,13 +6,13 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.records.git_deploys import is_removed, obstacle
-from manager.git.branches import LIVE, Poll, branches_of, successor, unclaimed, why_paused
+from manager.git.branches import Poll, branches_of, successor, unclaimed, why_paused
 from manager.git.credentials import fingerprint, uses_ssh
 from manager.git.decider import claim_review, failure_of
 from manager.git.settings import NO_DOMAIN
 from manager.reviews.claims import settings_of
 from manager.view import View
-from shoal.model.api.git_sources import BranchState, BranchStatus, SourceStatus
+from shoal.model.api.git_sources import LIVE, BranchState, BranchStatus, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.wording import counted

@@ -13,11 +13,12 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import confirm_warnings
-from shoal.cli.git.listing import LIVE, commit_text, poll_error
+from shoal.cli.git.listing import commit_text, poll_error
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
 from shoal.model.api.git_sources import (
+    LIVE,
     BranchState,
     BranchStatus,
     LogEvent,

@@ -14,11 +14,10 @@ from shoal.cli.tables import print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable, printable_lines
 from shoal.model.api.git_routes import SOURCE_LIST, SOURCE_STATUS
-from shoal.model.api.git_sources import BranchState, BranchStatus, SourceStatus
+from shoal.model.api.git_sources import LIVE, BranchStatus, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.formats.wording import ago
 
-LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
 _CELL_LENGTH = 60
 
 

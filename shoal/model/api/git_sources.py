@@ -80,6 +80,10 @@ class BranchState(StrEnum):
     """It has no review app yet, as when the app has as many as it may."""
 
 
+LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
+"""The states in which the app runs the commit."""
+
+
 class BranchStatus(FullJSON, frozen=True, kw_only=True):
     """The newest commit of the app's branch, or of a review app's.
 

@@ -3,10 +3,9 @@
 import asyncio
 from operator import methodcaller
 
-from manager.git.branches import LIVE
 from manager.view import is_stopped
 from shoal.model.access.records import AppUser
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.git_sources import LIVE, BranchState
 from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState, UpdateState
