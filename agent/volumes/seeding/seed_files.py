@@ -28,8 +28,8 @@ class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
     untracked: Path | None = None
     edits: Path | None = None
 
-    def walk(self) -> Iterator[tuple[str, str, Entry]]:
-        """Yield path, source and entry without digest; parents first.
+    def walk(self) -> Iterator[tuple[str, str, os.stat_result, Entry]]:
+        """Yield path, source, its status, and entry without digest; parents first.
 
         Tracked files hide edits, and both hide untracked files.
         """
@@ -40,11 +40,11 @@ class SeedDirectories(msgspec.Struct, frozen=True, kw_only=True):
             while pending:
                 path, source = pending.pop()
                 status = os.lstat(source)
-                entry = replace(entry_of(status), is_tracked=is_tracked)
+                entry = entry_of(status, is_tracked=is_tracked)
                 if entry.kind is Kind.SPECIAL and not stat.S_ISFIFO(status.st_mode):
                     continue
                 if path not in upper:
-                    yield path, source, entry
+                    yield path, source, status, entry
                 if root is not self.untracked:
                     upper.setdefault(path, entry)
                 if is_directory(entry) and is_directory(upper.get(path, entry)):
@@ -68,7 +68,7 @@ def _exists_without_symlinks(root: Path, path: str) -> bool:
 def list_seed(directories: SeedDirectories, progress: Progress) -> dict[str, Entry]:
     """Return all entries with their digests."""
     entries = {}
-    for path, source, entry in directories.walk():
+    for path, source, _, entry in directories.walk():
         progress.advance(files=1)
         digest = b""
         if entry.kind is Kind.SYMLINK:
@@ -80,13 +80,14 @@ def list_seed(directories: SeedDirectories, progress: Progress) -> dict[str, Ent
     return entries
 
 
-def entry_of(status: os.stat_result) -> Entry:
+def entry_of(status: os.stat_result, *, is_tracked: bool = False) -> Entry:
     kind = _KINDS.get(stat.S_IFMT(status.st_mode), Kind.SPECIAL)
     return Entry(
         kind=kind,
         size=status.st_size if kind is Kind.FILE else 0,
         mode=stat.S_IMODE(status.st_mode),
         owner=(status.st_uid, status.st_gid),
+        is_tracked=is_tracked,
     )
 
 
@@ -96,10 +97,18 @@ def link_digest(target: str) -> bytes:
 
 def read_content(source: int, progress: Progress, copy_to: int | None = None) -> bytes:
     """Return the digest of an open file, optionally making a sparse copy of it."""
+    return _read(source, os.fstat(source), progress, copy_to)
+
+
+def _read(
+    source: int, status: os.stat_result, progress: Progress, copy_to: int | None
+) -> bytes:
     digest, offset = hashlib.sha256(), 0
-    status = os.fstat(source)
     is_sparse = status.st_blocks * 512 < status.st_size
-    while offset < status.st_size and (chunk := os.pread(source, _CHUNK, offset)):
+    # Asking for more than the rest would map and unmap a whole chunk for each small file.
+    while (left := status.st_size - offset) and (
+        chunk := os.pread(source, min(left, _CHUNK), offset)
+    ):
         progress.advance(size=len(chunk))
         digest.update(chunk)
         if copy_to is not None:
@@ -120,32 +129,55 @@ def _without_zeros(chunk: bytes) -> Iterator[tuple[int, bytes]]:
                 yield start, block
 
 
-def copy_entry(source: str, target: str, entry: Entry, progress: Progress) -> bytes:
+def copy_entry(
+    source: str, status: os.stat_result, target: str, entry: Entry, progress: Progress
+) -> bytes:
     """Copy one entry to an agent-private directory and return its digest.
 
     The copy has the owner and mode of `entry`, and the times and attributes of the source.
     """
     progress.advance(files=1)
-    digest = b""
+    if entry.kind is Kind.FILE:
+        return _copy_file(source, status, target, entry, progress)
+    if entry.kind is Kind.SYMLINK:
+        os.symlink(link := os.readlink(source), target)
+        os.lchown(target, *entry.owner)
+        os.utime(target, ns=times_of(status), follow_symlinks=False)
+        return link_digest(link)
     if entry.kind is Kind.DIRECTORY:
         os.makedirs(target, exist_ok=True)
-    elif entry.kind is Kind.SYMLINK:
-        os.symlink(link := os.readlink(source), target)
-        digest = link_digest(link)
-    elif entry.kind is Kind.FILE:
-        with open(source, "rb", buffering=0) as file, open(target, "xb", buffering=0) as copy:
-            digest = read_content(file.fileno(), progress, copy.fileno())
     else:
         os.mkfifo(target)
-    os.lchown(target, *entry.owner)
-    if entry.kind is not Kind.SYMLINK:
-        os.chmod(target, entry.mode)  # after chown, which clears the set-user-ID bit
-        _copy_attributes(source, target)
-    copy_times(source, target)
+    _copy_metadata(source, status, target, entry)
+    return b""
+
+
+def _copy_file(
+    source: str, status: os.stat_result, target: str, entry: Entry, progress: Progress
+) -> bytes:
+    file = os.open(source, os.O_RDONLY | os.O_NOATIME)  # or each read would cost a write
+    try:
+        copy = os.open(target, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+        try:
+            digest = _read(file, status, progress, copy)
+            _copy_metadata(file, status, copy, entry)
+        finally:
+            os.close(copy)
+    finally:
+        os.close(file)
     return digest
 
 
-def _copy_attributes(source: str, target: str) -> None:
+def _copy_metadata(
+    source: str | int, status: os.stat_result, target: str | int, entry: Entry
+) -> None:
+    os.chown(target, *entry.owner)
+    os.chmod(target, entry.mode)  # after chown, which clears the set-user-ID bit
+    _copy_attributes(source, target)
+    os.utime(target, ns=times_of(status))
+
+
+def _copy_attributes(source: str | int, target: str | int) -> None:
     try:
         names = os.listxattr(source)
     except OSError as error:
@@ -157,6 +189,5 @@ def _copy_attributes(source: str, target: str) -> None:
             os.setxattr(target, name, os.getxattr(source, name))
 
 
-def copy_times(source: str, target: str) -> None:
-    status = os.lstat(source)
-    os.utime(target, ns=(status.st_atime_ns, status.st_mtime_ns), follow_symlinks=False)
+def times_of(status: os.stat_result) -> tuple[int, int]:
+    return status.st_atime_ns, status.st_mtime_ns

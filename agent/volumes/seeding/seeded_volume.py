@@ -29,7 +29,7 @@ from agent.volumes.seeding.record import (
     reconcile,
 )
 from agent.volumes.seeding.record_file import RecordFile
-from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, copy_times, entry_of
+from agent.volumes.seeding.seed_files import SeedDirectories, copy_entry, entry_of, times_of
 from agent.volumes.seeding.sent_files import SentListing
 from agent.volumes.seeding.steps import Result, StepRunner
 from agent.volumes.seeding.volume_files import scan, stamp_of
@@ -100,25 +100,25 @@ class SeededVolume:
     def _copy(self, seed: SeedDirectories, staged: Path) -> tuple[dict[str, Entry], bool]:
         """Copy a seed to `staged`; return its entries, and whether all are listed."""
         files = {ROOT: entry_of(staged.stat())}
-        directories: list[tuple[str, str]] = []
+        directories: list[tuple[str, os.stat_result]] = []
         linked: dict[int, tuple[str, bytes]] = {}
         untracked = 0
-        for path, source, entry in seed.walk():
-            target, status = f"{staged}/{path}", os.lstat(source)
+        for path, source, status, entry in seed.walk():
+            target = f"{staged!s}/{path}"
             if status.st_ino in linked:
                 first, digest = linked[status.st_ino]
                 os.link(first, target, follow_symlinks=False)
             else:
-                digest = copy_entry(source, target, entry, self._progress)
+                digest = copy_entry(source, status, target, entry, self._progress)
             if is_directory(entry):
-                directories.append((source, target))
+                directories.append((target, status))
             elif status.st_nlink > 1:
                 linked[status.st_ino] = target, digest
             untracked += not entry.is_tracked
             if untracked <= MAX_UNTRACKED_FILES:
                 files[path] = replace(entry, digest=digest)
-        for source, target in directories:
-            copy_times(source, target)
+        for target, status in directories:
+            os.utime(target, ns=times_of(status))
         for path, entry in files.items():
             if entry.kind is Kind.FILE:
                 stamp = stamp_of(os.lstat(f"{staged}/{path}"), is_private=True)
@@ -270,7 +270,7 @@ def _edited(record: Record, unpacked: UnpackedSeed) -> set[str]:
     if not summary.is_written:
         return set()
     if directories.edits is not None:
-        return {path for path, _, _ in SeedDirectories(edits=directories.edits).walk()}
+        return {path for path, *_ in SeedDirectories(edits=directories.edits).walk()}
     is_held = content_digest(summary.untracked) == content_digest(unpacked.seed.untracked)
     return {
         path

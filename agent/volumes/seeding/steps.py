@@ -62,7 +62,10 @@ class StepRunner:
         for number, step in enumerate(self._steps):
             if step.seeded is not None and step.action is not Action.CHMOD:
                 entry = replace(step.seeded, mode=step.mode, owner=step.owner)
-                copy_entry(seed.source(step.path), self._staged(number), entry, self._progress)
+                source = seed.source(step.path)
+                copy_entry(
+                    source, os.lstat(source), self._staged(number), entry, self._progress
+                )
                 files += [self._staged(number)] if entry.kind is Kind.FILE else []
         if len(files) > _MAX_SINGLE_SYNCS:
             sync_file_system(self._staging)
