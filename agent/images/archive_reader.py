@@ -24,7 +24,7 @@ from agent.images import zstd
 from agent.images.image import Origin
 from agent.images.manifest import Descriptor, Index, Manifest, blob_path
 from agent.images.platforms import Platform, fits
-from agent.images.written_files import WrittenFiles
+from agent.images.written_files import LayerFiles
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
 from shoal.model.formats.image_reference import parse_reference
@@ -45,7 +45,8 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
         documents: manifest, configuration and indexes, by digest.
         staged: blob files by verified digest. Layers of a base image are omitted, because the
             store has them.
-        written: the source files of each newly packed layer, by diff id.
+        written: the files of layers that need no unpacking, by diff id.
+        recipes: the recipes of layers that a build has written, by diff id.
         tags: full references with a tag.
         digests: full references with a digest.
         parent: id of the parent image, if known.
@@ -58,7 +59,8 @@ class IncomingImage(msgspec.Struct, frozen=True, kw_only=True):
     config: bytes
     documents: Mapping[str, bytes]
     staged: Mapping[str, Path]
-    written: Mapping[str, WrittenFiles] = {}
+    written: Mapping[str, LayerFiles] = {}
+    recipes: Mapping[str, str] = {}
     indexes: tuple[str, ...] = ()
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()

@@ -44,9 +44,11 @@ class ImageContent:
         self, incoming: IncomingImage, diff_ids: tuple[str, ...], on_unpacked: OnLayer
     ) -> None:
         """Store an image's blobs, then unpack its layers. The caller holds a lease on them."""
+        await self.layers.adopt(incoming.written)  # first: its one sync also covers the blobs
         await uninterrupted(asyncio.to_thread(self._add_blobs, incoming))
-        await self.layers.adopt(incoming.written)
         await self.unpack(incoming.manifest, diff_ids, on_unpacked)
+        if incoming.recipes:
+            await uninterrupted(asyncio.to_thread(self.layers.add_recipes, incoming.recipes))
 
     def _add_blobs(self, incoming: IncomingImage) -> None:
         with tempfile.TemporaryDirectory(dir=self.tmp) as staging:
@@ -90,14 +92,14 @@ class ImageContent:
         for digests in needed:
             if not (candidates := candidates - digests):
                 break
-        freed = set()
-        for digest in candidates:
-            if digest in self.leases:
-                continue
+        freed, unused = set(), {digest for digest in candidates if digest not in self.leases}
+        for digest in unused:
             self.blobs.delete(digest)
             if self.layers.has(digest):
                 freed.add(digest)
             self.layers.delete(digest)
+        if unused:
+            self.layers.delete_recipes(unused)
         return freed
 
     def digests_of(self, record: ImageRecord, image: Image) -> set[str]:

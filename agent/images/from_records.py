@@ -6,7 +6,7 @@ import msgspec
 
 from agent.images.archive_reader import IncomingImage
 from agent.images.catalog import Catalog, ImageRecord, familiar, with_origin
-from agent.images.image import HistoryRow, Image, ImageConfig, ImageDocument, Origin
+from agent.images.image import HistoryRow, Image, ImageConfig, ImageDocument, Origin, next_step
 
 
 class LoadResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,12 +108,12 @@ def history_rows(images: Sequence[Image]) -> tuple[HistoryRow, ...]:
         )
         for entry in image.history
     ]
-    rows.reverse()
-    known = [
-        msgspec.structs.replace(row, id=ancestor.id, tags=ancestor.repo_tags)
-        for row, ancestor in zip(rows, images, strict=False)
-    ]
-    return (*known, *rows[len(known) :])
+    for ancestor in images:
+        if 0 <= (last := len(ancestor.history) - 1) < len(rows):
+            rows[last] = msgspec.structs.replace(
+                rows[last], id=ancestor.id, tags=ancestor.repo_tags
+            )
+    return tuple(reversed(rows))
 
 
 def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) -> ImageRecord:
@@ -157,7 +157,8 @@ def with_registry_names(
 
 def is_next_step(image: Image, parent: Image) -> bool:
     """Whether the image's history is the parent's plus exactly one step."""
-    return image.history[:-1] == parent.history and bool(image.history)
+    step = next_step(image.history, len(parent.history))
+    return bool(step) and image.history == (*parent.history, *step)
 
 
 def load_results(

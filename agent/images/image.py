@@ -5,7 +5,7 @@ use are ignored on reading; the stored blob keeps them. `agent.images.store` cre
 values; the engine, the API and the runtime read them.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from enum import StrEnum
 from typing import Any
@@ -13,6 +13,12 @@ from typing import Any
 import msgspec
 
 from agent.images.platforms import Platform
+
+PART_OF_STEP = "part"
+"""The `cache_key` of all but the last history entry of a step with several layers.
+
+It matches no step, so versions before 0.4 cannot take the first layer for the whole step.
+"""
 
 
 class Healthcheck(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
@@ -44,7 +50,7 @@ class ImageConfig(msgspec.Struct, frozen=True, kw_only=True, rename="pascal"):
 
 
 class HistoryEntry(msgspec.Struct, frozen=True, kw_only=True):
-    """One build step.
+    """One build step, or one of its layers.
 
     Attributes:
         empty_layer: the step has no layer.
@@ -195,6 +201,14 @@ class Progress(msgspec.Struct, frozen=True, kw_only=True):
     layer: str = ""
     current: int = 0
     total: int = 0
+
+
+def next_step(history: Sequence[HistoryEntry], start: int) -> Sequence[HistoryEntry]:
+    """Return the entries of the step that begins at `start`; none if there is no such step."""
+    for end in range(start, len(history)):
+        if history[end].cache_key != PART_OF_STEP:
+            return history[start : end + 1]
+    return ()
 
 
 def platform_of(image: Image) -> Platform:

@@ -3,14 +3,15 @@
 A child process (`agent.images.unpack`) unpacks it into `tmp/`. After its diff id was checked,
 a rename puts it in place, so every directory there is complete and correct. `<hex>` is the diff
 id; `<hex>.json` beside the directory holds the layer's size, and `<hex>.digests` what builds
-have read of its files.
+have read of its files. An empty file `<hex>.<recipe>` says that a build on this host wrote the
+layer from that recipe (`agent.build.builder.copy_layers`).
 """
 
 import asyncio
 import os
 import weakref
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 
 import msgspec
@@ -18,7 +19,7 @@ import msgspec
 from agent.disk.tree_removal import remove_tree, temporary_directory
 from agent.images import zstd
 from agent.images.blobs import BlobStore
-from agent.images.written_files import WrittenFiles, move_files
+from agent.images.written_files import LayerFiles
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.linux.libc import sync_file_system
@@ -123,25 +124,42 @@ class LayerStore:
             if not self.has(diff_id):
                 await self._unpack(diff_id, blob, on_read)
 
-    async def adopt(self, written: Mapping[str, WrittenFiles]) -> None:
-        """Move a build's files into place as layers where possible, to skip unpacking."""
-        for diff_id, files in written.items():
-            lock = self._locks.setdefault(diff_id, asyncio.Lock())
-            async with lock, temporary_directory(self._tmp) as work:
-                if not self.has(diff_id):
-                    await uninterrupted(asyncio.to_thread(self._adopt, diff_id, files, work))
+    def add_recipes(self, recipes: Mapping[str, str]) -> None:
+        """Record the recipe of each layer. A power cut may lose it, which only costs time."""
+        for diff_id, recipe in recipes.items():
+            self.path(diff_id).with_suffix(f".{recipe}").touch()
 
-    def _adopt(self, diff_id: str, files: WrittenFiles, work: Path) -> None:
-        target, limits = work / "layer", self._limits
-        target.mkdir(mode=0o755)
-        if (moved := move_files(files, target)) is None:
-            return
-        size, members = moved
-        if size <= min(limits.file, limits.bytes) and members <= limits.members:
-            sync_file_system(target)
-            self._publish(
-                target, diff_id, Unpacked(size=size, members=members, diff_id=diff_id)
-            )
+    def find_recipes(self, recipes: Collection[str]) -> dict[str, str]:
+        """Return the diff id for each recipe that is known. Its layer may be gone."""
+        names = (name.partition(".") for name in os.listdir(self._root))
+        return {recipe: f"sha256:{layer}" for layer, _, recipe in names if recipe in recipes}
+
+    def delete_recipes(self, diff_ids: Collection[str]) -> None:
+        """Delete the recipes of layers that were deleted."""
+        for name in os.listdir(self._root):
+            if f"sha256:{name.partition('.')[0]}" in diff_ids:
+                (self._root / name).unlink(missing_ok=True)
+
+    async def adopt(self, written: Mapping[str, LayerFiles]) -> None:
+        """Move a build's files into place as layers where possible, to skip unpacking."""
+        limits, new = self._limits, dict[str, LayerFiles]()
+        async with AsyncExitStack() as held:
+            for diff_id, files in sorted(written.items()):  # one order, against deadlocks
+                await held.enter_async_context(self._locks.setdefault(diff_id, asyncio.Lock()))
+                fits = files.size <= min(limits.file, limits.bytes)
+                if fits and files.members <= limits.members and not self.has(diff_id):
+                    new[diff_id] = files
+            if new:
+                await uninterrupted(asyncio.to_thread(self._adopt, new))
+
+    def _adopt(self, written: Mapping[str, LayerFiles]) -> None:
+        for diff_id, files in written.items():
+            unpacked = Unpacked(size=files.size, members=files.members, diff_id=diff_id)
+            self._size_file(diff_id).write_bytes(msgspec.json.encode(unpacked))
+        sync_file_system(self._root)
+        for diff_id, files in written.items():
+            files.directory.rename(self.path(diff_id))
+        sync_directory(self._root)
 
     async def _unpack(self, diff_id: str, blob: str, on_read: Callable[[int], None]) -> None:
         async with temporary_directory(self._tmp) as work:

@@ -5,7 +5,7 @@ result is added to the store like any other image.
 """
 
 import asyncio
-from collections.abc import AsyncIterable, Mapping
+from collections.abc import AsyncIterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -14,12 +14,13 @@ import msgspec
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
 from agent.images.blobs import digest_of_file
-from agent.images.image import Image, ImageConfig
+from agent.images.image import PART_OF_STEP, Image, ImageConfig
 from agent.images.manifest import Descriptor, Manifest
 from agent.images.manifest_formats import with_one_format
 from agent.images.platforms import Platform
 from agent.images.store import ImageStore
-from agent.images.written_files import WrittenFiles
+from agent.images.written_files import LayerFiles, WrittenFiles, move_files
+from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.container import ContainerConfig
 from shoal.model.errors import InvalidArgument
@@ -54,6 +55,22 @@ class Draft(msgspec.Struct, frozen=True, kw_only=True):
     is_cache: bool = False
 
 
+class NewLayer(msgspec.Struct, frozen=True, kw_only=True):
+    """A layer for a new image.
+
+    Attributes:
+        digest: that of its uncompressed archive.
+        archive: None if the store has it, and keeps it meanwhile.
+        files: its files, if they need no unpacking.
+        recipe: by which later builds can find it.
+    """
+
+    digest: str
+    archive: Path | None = None
+    files: LayerFiles | None = None
+    recipe: str = ""
+
+
 class ImageMaker:
     """Creates images in a store."""
 
@@ -75,29 +92,44 @@ class ImageMaker:
     async def make(
         self,
         draft: Draft,
-        layer: AsyncIterable[bytes] | None,
+        *archives: AsyncIterable[bytes] | None,
         written: WrittenFiles | None = None,
     ) -> Image:
-        """Create an image and add it to the store. Without `layer`, it has no new layer.
+        """Create an image with a new layer for each archive, and add it to the store.
 
-        `written` are the files that the layer is packed from; they may be moved away.
+        `written` are the files that the only archive is packed from; they may be moved away.
         """
         async with self._store.temporary_directory() as work:
-            blobs: list[Descriptor] = []
-            files: dict[str, Path] = {}
-            if layer is not None:
-                file = work / "layer.tar"
-                await self._store.write_decompressed(layer, file)
+            layers = []
+            for number, archive in enumerate(each for each in archives if each is not None):
+                file, files = work / f"{number}.tar", None
+                await self._store.write_decompressed(archive, file)
                 if not file.stat().st_size:  # treat no data as an empty archive
                     file.write_bytes(_EMPTY_TAR)
-                blob = await asyncio.to_thread(_describe_layer, file)
-                blobs, files = [blob], {blob.digest: file}
-            incoming = self._incoming_image(draft, blobs, files)
-            if written is not None:
-                incoming = msgspec.structs.replace(
-                    incoming, written=dict.fromkeys(files, written)
-                )
-            return await self._store.add(incoming)
+                digest = await asyncio.to_thread(_digest_of, file)
+                if written is not None:
+                    moving = asyncio.to_thread(move_files, written, work / "files")
+                    files = await uninterrupted(moving)
+                layers.append(NewLayer(digest=digest, archive=file, files=files))
+            return await self.make_from(draft, layers)
+
+    async def make_from(self, draft: Draft, layers: Sequence[NewLayer]) -> Image:
+        """Create an image with these new layers, lowest first, and add it to the store."""
+        blobs = [
+            Descriptor(
+                digest=layer.digest,
+                size=(layer.archive or self._store.blob_path(layer.digest)).stat().st_size,
+                media_type=documents.DOCKER_LAYER,
+            )
+            for layer in layers
+        ]
+        staged = {layer.digest: layer.archive for layer in layers if layer.archive}
+        incoming = msgspec.structs.replace(
+            self._incoming_image(draft, blobs, staged),
+            written={layer.digest: layer.files for layer in layers if layer.files},
+            recipes={layer.digest: layer.recipe for layer in layers if layer.recipe},
+        )
+        return await self._store.add(incoming)
 
     def _incoming_image(
         self, draft: Draft, blobs: list[Descriptor], files: Mapping[str, Path]
@@ -142,6 +174,14 @@ def compose_config(
         "empty_layer": not diff_ids,
         "shoal.cache_key": draft.cache_key,
     }
+    parts = [
+        {
+            **step,
+            "comment": f"layer {number} of {len(diff_ids)}",
+            "shoal.cache_key": PART_OF_STEP,
+        }
+        for number in range(1, len(diff_ids))
+    ]
     rootfs: Mapping[str, Any] = base_config.get("rootfs") or {}
     return {
         **{key: base_config[key] for key in _INHERITED_KEYS if base_config.get(key)},
@@ -155,7 +195,7 @@ def compose_config(
         },
         "history": [
             *(base_config.get("history") or ()),
-            {key: value for key, value in step.items() if value},
+            *({key: value for key, value in each.items() if value} for each in (*parts, step)),
         ],
     }
 
@@ -174,9 +214,6 @@ def image_config(config: ContainerConfig) -> dict[str, Any]:
     }
 
 
-def _describe_layer(file: Path) -> Descriptor:
+def _digest_of(file: Path) -> str:
     with file.open("rb") as content:
-        digest = digest_of_file(content)
-    return Descriptor(
-        digest=digest, size=file.stat().st_size, media_type=documents.DOCKER_LAYER
-    )
+        return digest_of_file(content)

@@ -12,7 +12,15 @@ blobs and layers without a record, and `open` removes them. The runtime mounts i
 
 import asyncio
 import builtins  # the class has a method `list`
-from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncIterable,
+    AsyncIterator,
+    Callable,
+    Collection,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -80,6 +88,7 @@ class ImageStore:
             self._tmp / "downloads", self._blobs.find, clock, self._settings.retry_seconds
         )
         self.registries = self._settings.registries
+        self.max_archive_bytes = self._settings.archive_bytes
         self.trust = ImageTrust(self._settings.policy, self._blobs, lambda: self._catalog)
         self.puller = Puller(self.registries, self._downloads, self._blobs, self.trust)
         # Held while the catalog is changed, and while unused blobs and layers are deleted.
@@ -337,23 +346,39 @@ class ImageStore:
         diff_ids = documents.check_layers(document, len(incoming.manifest.layers))
         blobs = {layer.digest for layer in incoming.manifest.layers}
         touched = {*incoming.documents, *blobs, *diff_ids}
+        async with self._leased(touched):
+            await self._content.add(incoming, diff_ids, on_unpacked)
+            async with self._lock:
+                former = self._catalog.records.get(incoming.manifest.config.digest)
+                record = merge_record(former, incoming, self._now())
+                await self._write_catalog(self._catalog.with_record(record))
+                return self._images[record.id]
+
+    @asynccontextmanager
+    async def layers_of_recipes(
+        self, recipes: Collection[str]
+    ) -> AsyncIterator[dict[str, str]]:
+        """Yield the digest of each recipe's layer, if there is one, and keep it meanwhile."""
+        layers = self._content.layers
+        found = await asyncio.to_thread(layers.find_recipes, recipes)
+        async with self._leased(set(found.values())):
+            yield {key: d for key, d in found.items() if layers.has(d) and self.has_blob(d)}
+
+    @asynccontextmanager
+    async def _leased(self, digests: set[str]) -> AsyncIterator[None]:
+        """Keep blobs and layers during the block, then delete those that no image uses."""
         try:
             with ExitStack() as kept:
                 async with self._lock:  # waits for a removal in progress
-                    kept.enter_context(self._content.leases.lease(touched))
-                await self._content.add(incoming, diff_ids, on_unpacked)
-                async with self._lock:
-                    former = self._catalog.records.get(incoming.manifest.config.digest)
-                    record = merge_record(former, incoming, self._now())
-                    await self._write_catalog(self._catalog.with_record(record))
-                    return self._images[record.id]
+                    kept.enter_context(self._content.leases.lease(digests))
+                yield
         finally:
-            async with self._lock:  # clean up after a failure
-                await asyncio.to_thread(self._sweep, touched)
+            async with self._lock:
+                await asyncio.to_thread(self._sweep, digests)
 
     async def write_decompressed(self, archive: AsyncIterable[bytes], file: Path) -> None:
         """Write an archive to a file, decompressed."""
-        await DecompressingWriter.write_archive(file, archive, self._settings.archive_bytes)
+        await DecompressingWriter.write_archive(file, archive, self.max_archive_bytes)
 
     async def _write_catalog(self, catalog: Catalog, *, frees: bool = False) -> None:
         """Save a new catalog to disk and make it current. The caller holds the lock."""

@@ -17,7 +17,15 @@ from agent.disk.overlay_attributes import IMPURE, OPAQUE, ORIGIN
 _USUAL_KINDS = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
 # In a lower directory, overlay only honors the first of these, which the archive also has.
 _USUAL_ATTRIBUTES = {OPAQUE, ORIGIN, IMPURE}
-_USUAL_PATH_LENGTH = 400
+USUAL_PATH_LENGTH = 400
+
+
+class LayerFiles(msgspec.Struct, frozen=True, kw_only=True):
+    """A directory with what unpacking a layer would produce, on the store's file system."""
+
+    directory: Path
+    size: int
+    members: int
 
 
 class WrittenFiles(msgspec.Struct, frozen=True, kw_only=True):
@@ -33,12 +41,13 @@ class WrittenFiles(msgspec.Struct, frozen=True, kw_only=True):
     packed_time: Callable[[int], int]
 
 
-def move_files(files: WrittenFiles, target: Path) -> tuple[int, int] | None:
-    """Move the files; return (bytes, file count), or None if they need unpacking."""
+def move_files(files: WrittenFiles, target: Path) -> LayerFiles | None:
+    """Move the files into a new directory; return None if they need unpacking."""
     files.unmount()
     found = _list_if_usual(files.directory)
     if found is None:
         return None
+    target.mkdir(mode=0o755)
     try:
         # Not the directory itself: the kernel may still count it as an overlay's upper one.
         for name in os.listdir(files.directory):
@@ -53,7 +62,7 @@ def move_files(files: WrittenFiles, target: Path) -> tuple[int, int] | None:
         if not (is_set and stat.S_ISREG(status.st_mode)):  # listing has read the directories
             os.utime(f"{target}{path}", (seconds, seconds), follow_symlinks=False)
     sizes = {st.st_ino: st.st_size for st in found.values() if stat.S_ISREG(st.st_mode)}
-    return sum(sizes.values()), len(found)
+    return LayerFiles(directory=target, size=sum(sizes.values()), members=len(found))
 
 
 def _list_if_usual(root: Path) -> dict[str, os.stat_result] | None:
@@ -66,7 +75,7 @@ def _list_if_usual(root: Path) -> dict[str, os.stat_result] | None:
             if (
                 stat.S_IFMT(status.st_mode) not in _USUAL_KINDS
                 or name.startswith(".wh.")
-                or len(path) > _USUAL_PATH_LENGTH
+                or len(path) > USUAL_PATH_LENGTH
                 or set(os.listxattr(f"{root}{path}", follow_symlinks=False)) - _USUAL_ATTRIBUTES
             ):
                 return None

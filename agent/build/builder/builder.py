@@ -21,6 +21,7 @@ from agent.build.builder.cache_mounts import CacheMounts
 from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.build.builder.config_limit import ConfigLimit
 from agent.build.builder.context import Context, ContextFiles, ReceivedFiles
+from agent.build.builder.copy_layers import CopyLayers
 from agent.build.builder.copy_step import BuildFiles
 from agent.build.builder.manager_caches import ManagerCaches
 from agent.build.builder.remote_cache import RemoteCache
@@ -48,6 +49,7 @@ from shoal.model.dockerfile import stages
 from shoal.model.dockerfile.context_paths import context_paths
 from shoal.model.dockerfile.directives import parse_buildkit_dockerfile
 from shoal.model.dockerfile.run_options import check_run_options
+from shoal.model.dockerfile.stage_references import changes_files
 from shoal.model.dockerfile.stages import Dockerfile
 from shoal.model.errors import InvalidArgument, NotFound
 
@@ -164,6 +166,7 @@ class Builder:
         fresh = self._shared.fresh(request)
         numbers, config_limit = itertools.count(), ConfigLimit()
         main_files = context.files or ReceivedFiles(context.root)
+        steps = sum(changes_files(step) for each in dockerfile.stages for step in each.steps)
 
         def tools_for(
             stage: int, stage_output: BuildOutput, files: ContextFiles | None = None
@@ -182,6 +185,9 @@ class Builder:
             return BuildTools(
                 clock=self._clock,
                 maker=self._maker,
+                copy_layers=CopyLayers(
+                    self._images, self._maker, self._clock, steps, reuses=not is_renewed
+                ),
                 config_limit=config_limit,
                 cache=self._cache(request, managers, fresh if is_renewed else None),
                 step_lock=partial(self._shared.lock, work if is_renewed else request.confined),

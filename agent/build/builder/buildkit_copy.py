@@ -15,9 +15,10 @@ from typing_extensions import override
 
 from agent.build.builder import http_sources, selected_sources, sources
 from agent.build.builder.build_client import BuildClient
+from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.copy_step import BuildFiles, LocatedSource, is_archive, unpack
 from agent.build.builder.git_context import GitRepository, check_out, parse_source
-from agent.build.builder.mounted_image import CopyItem, CopyRules, MountedImage
+from agent.build.builder.mounted_image import MountedImage
 from agent.build.builder.source_credentials import http_authorization
 from agent.build.builder.source_reader import Origin
 from agent.build.builder.sources import Source
@@ -57,10 +58,13 @@ class FoundSources:
             return ["--chmod does not change the modes of files that ADD unpacks"]
         return []
 
-    async def copy_to(
+    async def prepare(
         self, image: MountedImage, target: str, owner: tuple[int, int] | None
-    ) -> None:
-        """Copy all sources to a path in an image; `owner` is the resolved `--chown`."""
+    ) -> Copy:
+        """Unpack the archives to a path in an image, and return what is left to copy there.
+
+        `owner` is the resolved `--chown`.
+        """
         await asyncio.to_thread(self._check_target, image.root, target)
         for each in self._located:
             if each.is_archive:
@@ -72,10 +76,9 @@ class FoundSources:
         ]
         if owner is None and "from" not in self._flags:
             owner = (0, 0)
-        if items:
-            await image.copy(items, owner, CopyRules(mode=self._mode, is_buildkit=True))
-        elif target.endswith("/"):
+        if not items and target.endswith("/"):
             await image.make_directory(target, owner)
+        return Copy(items=items, owner=owner, mode=self._mode, is_buildkit=True)
 
     def _check_target(self, root: Path, target: str) -> None:
         """Refuse to copy several files to a single file path."""

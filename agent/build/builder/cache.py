@@ -7,15 +7,14 @@ the source's layers.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
-import msgspec
-
 from agent.build.builder.manager_caches import ManagerCaches
-from agent.build.builder.remote_cache import RemoteCache, read_chunks
+from agent.build.builder.remote_cache import RemoteCache, find_step, read_chunks, remake_step
 from agent.build.builder.step_keys import key_of_image, keys_of_draft
-from agent.images.image import HistoryEntry, Image
+from agent.images.image import Image
+from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from shoal.model.errors import NotFound
@@ -94,38 +93,24 @@ class BuildCache:
         """Find the step in a `--cache-from` image's history; recreate its image if needed."""
         length = len(parent.history) if parent is not None else 0
         for source in self._sources or ():
-            if len(source.history) <= length or not _is_built_on(source, parent):
+            if not (step := find_step(source.history, source.layers, parent, draft)):
                 continue
-            entry = source.history[length]
-            if entry.cache_key != draft.cache_key:
-                continue
-            if len(source.history) == length + 1:
+            if len(source.history) == length + len(step):
                 return source
             self._sources = [source]  # later steps must come from the same image
-            return await self._rebuild_step(source, parent, entry, draft)
+            manifest, _ = self._images.manifest_and_config(source.id)
+            return await remake_step(
+                self._maker, parent, draft, step, manifest.layers, self._read
+            )
         return None
 
-    async def _rebuild_step(
-        self, source: Image, parent: Image | None, entry: HistoryEntry, draft: Draft
-    ) -> Image:
-        """Recreate a step's image from the source's layer and history entry."""
-        manifest, _ = self._images.manifest_and_config(source.id)
-        draft = msgspec.structs.replace(
-            draft,
-            created=entry.created or "",
-            author=entry.author or "",
-            comment=entry.comment or "",
-        )
-        if entry.empty_layer:
-            return await self._maker.make(draft, None)
-        layer_index = len(parent.layers) if parent is not None else 0
-        blob = self._images.blob_path(manifest.layers[layer_index].digest)
-        return await self._maker.make(draft, read_chunks(blob))
+    def _read(self, layer: Descriptor) -> AsyncIterator[bytes]:
+        return read_chunks(self._images.blob_path(layer.digest))
 
 
-def _is_built_on(image: Image, base: Image | None) -> bool:
+def _is_built_on(image: Image, base: Image) -> bool:
     """Whether an image's layers and history start with those of `base`."""
-    return base is None or (
+    return (
         image.layers[: len(base.layers)] == base.layers
         and image.history[: len(base.history)] == base.history
     )

@@ -21,8 +21,9 @@ from typing_extensions import override
 
 from agent.build.builder import context, http_sources, mounted_image, sources
 from agent.build.builder.context import ContextFiles
+from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.known_files import LayerDigests
-from agent.build.builder.mounted_image import CopyItem, MountedImage
+from agent.build.builder.mounted_image import MountedImage
 from agent.build.builder.source_reader import Find, Origin, SourceReader
 from agent.build.builder.sources import Source
 from agent.images.image import Image
@@ -58,8 +59,8 @@ class CopySources:
     def __str__(self) -> str:
         return sources.combined_digest([located.source for located in self._located_sources])
 
-    async def copy_to(self, image: MountedImage, target: str, owner: str) -> None:
-        """Copy all sources to a path in an image.
+    async def prepare(self, image: MountedImage, target: str, owner: str) -> Copy:
+        """Unpack the archives to a path in an image, and return what is left to copy there.
 
         `owner` is the value of `--chown`. If it is empty, files belong to root; with `--from`
         they keep their owners.
@@ -75,8 +76,7 @@ class CopySources:
             for located in self._located_sources
             if not located.is_archive
         ]
-        if items:
-            await image.copy(items, owner_ids)
+        return Copy(items=items, owner=owner_ids)
 
 
 async def _resolve_owner(image: MountedImage, owner: str) -> tuple[int, int]:

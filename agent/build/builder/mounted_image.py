@@ -5,44 +5,17 @@ import errno
 import os
 import stat
 from collections.abc import AsyncIterator, Sequence
-from contextlib import ExitStack, asynccontextmanager
+from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-import msgspec
-
-from agent.build.builder.sources import Source
 from agent.disk.tree_removal import remove_tree
-from agent.engine.files import chroot
 from agent.engine.files.copy import LayerTimes, layer_of
 from agent.images.written_files import WrittenFiles
 from agent.runtime.oci import rootfs
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.model.dockerfile.file_modes import FileMode
 from shoal.model.errors import InvalidArgument
-
-_COPY_PROGRAM = Path(__file__).with_name("copy_program.py")
-
-
-class CopyItem(msgspec.Struct, frozen=True, kw_only=True):
-    """A source in a directory tree, and its destination in the image."""
-
-    root: Path
-    source: Source
-    destination: str
-
-
-class CopyRules(msgspec.Struct, frozen=True, kw_only=True):
-    """How files are copied.
-
-    Attributes:
-        mode: the value of `--chmod`.
-        is_buildkit: use BuildKit's rules instead of the classic builder's; see `copy_program`.
-    """
-
-    mode: FileMode = FileMode()
-    is_buildkit: bool = False
 
 
 class MountedImage:
@@ -52,14 +25,9 @@ class MountedImage:
         self._directory = directory
         self.root = directory / rootfs.MERGED
 
-    async def copy(
-        self,
-        items: Sequence[CopyItem],
-        owner: tuple[int, int] | None,
-        rules: CopyRules | None = None,
-    ) -> None:
-        """Copy files into the image. With `owner` None, each keeps its own owner."""
-        await copy_files(self.root, items, owner, rules)
+    def is_changed(self) -> bool:
+        """Whether anything was written."""
+        return any((self._directory / rootfs.UPPER).iterdir())
 
     async def make_directory(self, path: str, owner: tuple[int, int] | None = None) -> None:
         """Make a directory unless it exists; without `owner`, it belongs to root."""
@@ -109,60 +77,13 @@ class MountedImage:
         )
 
 
-async def copy_files(
-    root: Path,
-    items: Sequence[CopyItem],
-    owner: tuple[int, int] | None,
-    rules: CopyRules | None = None,
-) -> None:
-    """Copy files into a directory tree. With `owner` None, each keeps its own owner."""
-    rules = rules or CopyRules()
-    with ExitStack() as stack:
-        descriptors: list[int] = []
-
-        def keep(descriptor: int) -> int:
-            stack.callback(os.close, descriptor)
-            descriptors.append(descriptor)
-            return descriptor
-
-        order_items = []
-        for item in items:
-            source, selected = item.source, item.source.selected
-            flags = os.O_RDONLY | os.O_NONBLOCK
-            order_items.append(
-                {
-                    "source": keep(open_inside(item.root, f"/{source.path}", flags)),
-                    "name": source.name,
-                    "destination": item.destination,
-                    "selected": None if selected is None else keep(_in_memory(selected)),
-                }
-            )
-        order = {
-            "root": str(root),
-            "items": order_items,
-            "owner": owner,
-            "mode": rules.mode.mode,
-            "changes": rules.mode.changes,
-            "is_buildkit": rules.is_buildkit,
-        }
-        await chroot.run(_COPY_PROGRAM, order, descriptors=descriptors)
-
-
-def _in_memory(paths: frozenset[str]) -> int:
-    """Return an in-memory file with the NUL-terminated paths."""
-    descriptor = os.memfd_create("selected paths")
-    with open(descriptor, "wb", closefd=False) as content:
-        content.writelines(os.fsencode(path) + b"\0" for path in paths)
-    return descriptor
-
-
 @asynccontextmanager
 async def mount_layers(directory: Path, layers: Sequence[Path]) -> AsyncIterator[MountedImage]:
     """Mount layers, topmost first. After the block they are unmounted and removed."""
 
     def mount() -> None:
         (directory / "nothing").mkdir(parents=True)
-        rootfs.mount(directory, layers or [directory / "nothing"])
+        rootfs.mount(directory, layers or [directory / "nothing"], is_volatile=True)
 
     def unmount() -> None:
         rootfs.unmount(directory)

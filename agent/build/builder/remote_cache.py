@@ -1,7 +1,7 @@
 """Remote build cache: images whose layers are fetched only for matching steps.
 
 An image's history has the cache keys of its steps, so an image is the cache of its own build. A
-matching step's image is recreated from the layer and the history entry.
+matching step's image is recreated from its layers and history entries.
 """
 
 import asyncio
@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from agent.images.image import Image, ImageDocument
+from agent.images.image import HistoryEntry, Image, ImageDocument, next_step
 from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
 from shoal.common.aio.uninterrupted import open_in_thread
@@ -45,27 +45,16 @@ class RemoteCache:
     async def find(self, parent: Image | None, draft: Draft) -> Image | None:
         """Return the cached image for running step `draft` on `parent`, or None."""
         for cached in self._images:
-            if not _has_step(cached.config, parent, draft):
+            history, diff_ids = cached.config.history or (), cached.config.rootfs.diff_ids or ()
+            if not (step := find_step(history, diff_ids, parent, draft)):
                 continue
             try:
-                return await self._make(cached, parent, draft)
+                return await remake_step(
+                    self._maker, parent, draft, step, cached.layers, cached.read
+                )
             except ClusterError as error:  # a cache failure must not fail the build
                 _log.warning("cached layer not available", reason=str(error))
         return None
-
-    async def _make(self, cached: CachedImage, parent: Image | None, draft: Draft) -> Image:
-        length = len(parent.history) if parent is not None else 0
-        entry = (cached.config.history or ())[length]
-        draft = msgspec.structs.replace(
-            draft,
-            created=entry.created or "",
-            author=entry.author or "",
-            comment=entry.comment or "",
-        )
-        if entry.empty_layer:
-            return await self._maker.make(draft, None)
-        layer = cached.layers[len(parent.layers) if parent is not None else 0]
-        return await self._maker.make(draft, cached.read(layer))
 
 
 async def read_chunks(file: Path) -> AsyncIterator[bytes]:
@@ -75,14 +64,41 @@ async def read_chunks(file: Path) -> AsyncIterator[bytes]:
             yield chunk
 
 
-def _has_step(cached: ImageDocument, parent: Image | None, draft: Draft) -> bool:
-    """Whether `cached` has `parent`'s history, followed by the step `draft`."""
-    history, layers = cached.history or (), cached.rootfs.diff_ids or ()
+def find_step(
+    history: Sequence[HistoryEntry], diff_ids: Sequence[str], parent: Image | None, draft: Draft
+) -> Sequence[HistoryEntry]:
+    """Return the entries of step `draft`, if an image has it directly after `parent`."""
     base_history = parent.history if parent is not None else ()
     base_layers = parent.layers if parent is not None else ()
-    return (
-        len(history) > len(base_history)
-        and history[len(base_history)].cache_key == draft.cache_key
+    step = next_step(history, len(base_history))
+    is_same = (
+        step
+        and step[-1].cache_key == draft.cache_key
         and history[: len(base_history)] == base_history
-        and layers[: len(base_layers)] == base_layers
+        and diff_ids[: len(base_layers)] == base_layers
+        and len(base_layers) + _count_layers(step) <= len(diff_ids)
     )
+    return step if is_same else ()
+
+
+async def remake_step(
+    maker: ImageMaker,
+    parent: Image | None,
+    draft: Draft,
+    step: Sequence[HistoryEntry],
+    layers: Sequence[Descriptor],
+    read: Callable[[Descriptor], AsyncIterable[bytes]],
+) -> Image:
+    """Recreate a step's image from the result of `find_step`, and all layers of that image."""
+    entry, first = step[-1], len(parent.layers) if parent is not None else 0
+    draft = msgspec.structs.replace(
+        draft,
+        created=entry.created or "",
+        author=entry.author or "",
+        comment=entry.comment or "",
+    )
+    return await maker.make(draft, *map(read, layers[first : first + _count_layers(step)]))
+
+
+def _count_layers(step: Sequence[HistoryEntry]) -> int:
+    return sum(not entry.empty_layer for entry in step)

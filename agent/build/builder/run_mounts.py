@@ -18,9 +18,10 @@ import msgspec
 from agent.build.builder import sources
 from agent.build.builder.build_client import BuildClient
 from agent.build.builder.cache_mounts import CacheMounts
+from agent.build.builder.copy_layers import copy_files
+from agent.build.builder.copy_plan import Copy, CopyItem
 from agent.build.builder.copy_step import BuildFiles
 from agent.build.builder.mount_targets import with_real_targets
-from agent.build.builder.mounted_image import CopyItem, copy_files
 from agent.build.builder.source_reader import Origin
 from agent.build.builder.ssh_socket import serve_ssh_socket
 from agent.disk.secrets_and_configs import mount_memory
@@ -301,7 +302,7 @@ async def _fill_cache(opened: _OpenMount, directory: Path) -> None:
                 f"/{opened.source.path} is not a directory: it cannot be a cache"
             )
         item = CopyItem(root=opened.origin.root, source=opened.source, destination="/")
-        await copy_files(directory, [item], None)
+        await copy_files(directory, Copy(items=[item]))
     await asyncio.to_thread(_set_owner, directory, opened.mount, _CACHE_MODE)
 
 

@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from agent.build.builder import buildkit_copy
 from agent.build.builder.cache import BuildCache
 from agent.build.builder.config_limit import ConfigLimit
+from agent.build.builder.copy_layers import CopyLayers, copy_files
+from agent.build.builder.copy_plan import Copy
 from agent.build.builder.copy_step import BuildFiles, destination
 from agent.build.builder.file_times import command_times, creation_time, time_variable
 from agent.build.builder.mounted_image import MountedImage
@@ -49,6 +51,7 @@ class BuildTools(msgspec.Struct, frozen=True, kw_only=True):
 
     clock: Clock
     maker: ImageMaker
+    copy_layers: CopyLayers
     config_limit: ConfigLimit
     cache: BuildCache
     step_lock: Callable[[Draft], asyncio.Lock]
@@ -232,8 +235,7 @@ class StageBuilder:
             is_linked = instruction.flags.get("link") == "true"
             async with files.mount_image(None if is_linked else self.image) as mounted:
                 path = destination(self._state.config.working_dir, target)
-                await sources.copy_to(mounted, path, owner)
-                await self._commit(draft, mounted)
+                await self._copy(draft, mounted, await sources.prepare(mounted, path, owner))
 
     async def _copy_files(self, instruction: Instruction) -> None:
         if self._tools.request.is_buildkit:
@@ -251,9 +253,19 @@ class StageBuilder:
             if await self._use_cached(draft):
                 return
             async with files.mount_image(self.image) as mounted:
-                config = self._state.config
-                await sources.copy_to(mounted, destination(config.working_dir, target), owner)
-                await self._commit(draft, mounted)
+                path = destination(self._state.config.working_dir, target)
+                await self._copy(draft, mounted, await sources.prepare(mounted, path, owner))
+
+    async def _copy(self, draft: Draft, mounted: MountedImage, copy: Copy) -> None:
+        """Copy files, and commit them. If an archive was unpacked, they join its layer."""
+        if not mounted.is_changed():
+            layers = self._tools.copy_layers
+            image = await layers.make(self.image, draft, mounted.root, copy, self._epoch)
+            self._add_image(draft, image)
+            return
+        if copy.items:
+            await copy_files(mounted.root, copy, int(self._tools.clock.now().timestamp()))
+        await self._commit(draft, mounted)
 
     async def _use_cached(self, draft: Draft, *, is_constant: bool = False) -> bool:
         """Continue from a cached image if the cache has one for this step.
@@ -269,6 +281,9 @@ class StageBuilder:
         )
         if cached is None:
             return False
+        added = len(cached.layers) - (len(self.image.layers) if self.image else 0)
+        if added > self._tools.copy_layers.max_layers(self.image):
+            return False  # a shorter Dockerfile had room for that many
         await self._tools.output.write(" ---> Using cache\n")
         self.is_cached = True
         self._set_image(cached)
@@ -285,7 +300,9 @@ class StageBuilder:
         layer: AsyncIterable[bytes] | None,
         written: WrittenFiles | None = None,
     ) -> None:
-        image = await self._tools.maker.make(draft, layer, written)
+        self._add_image(draft, await self._tools.maker.make(draft, layer, written=written))
+
+    def _add_image(self, draft: Draft, image: Image) -> None:
         self._tools.cache.add(draft, image)
         self._set_image(image)
 

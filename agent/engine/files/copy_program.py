@@ -30,6 +30,7 @@ from typing import Any, Final, NoReturn
 
 from agent.disk import overlay_attributes
 from agent.disk.confinement import confine
+from agent.disk.tar_headers import plain_file_header
 from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
 
 _TAR_BUFFER: Final = 1 << 16  # small, because tarfile copies all of it for each header
@@ -47,10 +48,6 @@ _LAYER_XATTRS: Final = ("user.", _CAPABILITY)
 _OVERLAY_XATTRS: Final = "user.overlay."
 _PAX_XATTR: Final = "SCHILY.xattr."
 _NOT_PACKED: Final = frozenset((overlay_attributes.ORIGIN, "security.selinux"))
-# A regular file's header has its name, these numbers, a checksum, and this constant end.
-_HEADER_NUMBERS: Final = b"%07o\0%07o\0%07o\0%011o\0%011o\0"
-_HEADER_END: Final = tarfile.TarInfo().tobuf(tarfile.PAX_FORMAT)[156:]
-_HEADER_END_SUM: Final = sum(b" " * 8 + _HEADER_END)  # the checksum itself counts as spaces
 _GO_MODE_BITS: Final = (
     (stat.S_ISUID, 1 << 23),
     (stat.S_ISGID, 1 << 22),
@@ -181,14 +178,14 @@ def _add_small_file(archive: tarfile.TarFile, path: str, request: dict[str, Any]
         return False
     if request["latest"] is not None:
         seconds = min(seconds, request["latest"])
+    header = plain_file_header(
+        name, status.st_mode, status.st_uid, status.st_gid, size, seconds
+    )
     if not (
-        stat.S_ISREG(status.st_mode)
+        header
+        and stat.S_ISREG(status.st_mode)
         and status.st_nlink == 1
         and size <= _TAR_BUFFER
-        and name.isascii()
-        and len(name) <= tarfile.LENGTH_NAME
-        and max(status.st_uid, status.st_gid) < 8**7
-        and 0 <= seconds < 8**11
         and _NOT_PACKED.issuperset(_attributes(path))
     ):
         return False
@@ -199,11 +196,7 @@ def _add_small_file(archive: tarfile.TarFile, path: str, request: dict[str, Any]
         os.close(descriptor)
     if len(content) != size:
         return False
-    numbers = (stat.S_IMODE(status.st_mode), status.st_uid, status.st_gid, size, seconds)
-    start = name.encode().ljust(tarfile.LENGTH_NAME, b"\0") + _HEADER_NUMBERS % numbers
-    checksum = b"%06o\0 " % (sum(start) + _HEADER_END_SUM)
-    padding = bytes(-size % tarfile.BLOCKSIZE)
-    entry = b"".join((start, checksum, _HEADER_END, content, padding))
+    entry = b"".join((header, content, bytes(-size % tarfile.BLOCKSIZE)))
     archive.fileobj.write(entry)
     archive.offset += len(entry)
     return True

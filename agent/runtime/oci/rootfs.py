@@ -44,10 +44,12 @@ class _OpenHow(ctypes.Structure):
     )
 
 
-def mount(directory: Path, layers: Sequence[Path]) -> Path:
+def mount(directory: Path, layers: Sequence[Path], *, is_volatile: bool = False) -> Path:
     """Mount the layers (topmost first) with a writable one on top; return the merged path.
 
     Files from earlier runs of the container, in `directory`, are kept. Idempotent.
+    An overlay that `is_volatile` can be mounted only once, and its unmount does not wait for a
+    sync of the host's whole file system.
     """
     merged = directory / MERGED
     for name in (UPPER, WORK, MERGED):
@@ -60,6 +62,7 @@ def mount(directory: Path, layers: Sequence[Path]) -> Path:
     with _shortened(directory / _LINKS, layers) as lower:
         writable = f"upperdir={directory / UPPER},workdir={directory / WORK}"
         options = f"lowerdir={':'.join(lower)},{writable}{overlay_attributes.MOUNT_OPTIONS}"
+        options += ",volatile" if is_volatile else ""
         if len(os.fsencode(options)) >= _PAGE:
             raise ResourceExhausted(
                 f"{len(layers)} layers in {directory} exceed the limit of {_PAGE} bytes for"

@@ -10,7 +10,9 @@ from pathlib import Path
 import pytest
 
 from agent.build.builder import mounted_image, sources
-from agent.build.builder.mounted_image import CopyItem, MountedImage
+from agent.build.builder.copy_layers import copy_files
+from agent.build.builder.copy_plan import Copy, CopyItem
+from agent.build.builder.mounted_image import MountedImage
 from agent.build.builder.sources import Source
 from agent.engine.files import copy_program
 from agent.images.new_image import Draft, ImageMaker
@@ -49,6 +51,12 @@ async def image(tmp_path: Path) -> AsyncIterator[MountedImage]:
 def copy_items(context: Path, wanted: str, destination: str) -> list[CopyItem]:
     found = sources.find_sources(context, wanted)
     return [CopyItem(root=context, source=source, destination=destination) for source in found]
+
+
+async def copy(
+    image: MountedImage, items: list[CopyItem], owner: tuple[int, int] | None
+) -> None:
+    await copy_files(image.root, Copy(items=items, owner=owner))
 
 
 def names(found: list[Source]) -> list[str]:
@@ -93,10 +101,10 @@ def test_digest_covers_content_and_mode_but_not_mtime(context: Path) -> None:
 async def test_copy_places_files_with_owner_and_keeps_symlinks(
     context: Path, image: MountedImage
 ) -> None:
-    await image.copy(copy_items(context, "*.txt", "/new/"), (7, 8))
-    await image.copy(copy_items(context, "a.txt", "/there"), (0, 0))
-    await image.copy(copy_items(context, "d", "/there"), None)
-    await image.copy(copy_items(context, "b.txt", "/renamed"), (0, 0))
+    await copy(image, copy_items(context, "*.txt", "/new/"), (7, 8))
+    await copy(image, copy_items(context, "a.txt", "/there"), (0, 0))
+    await copy(image, copy_items(context, "d", "/there"), None)
+    await copy(image, copy_items(context, "b.txt", "/renamed"), (0, 0))
     root = image.root
     assert (root / "new" / "b.txt").read_text() == "b"
     assert ((root / "new").stat().st_uid, (root / "new" / "a.txt").stat().st_gid) == (7, 8)
@@ -110,9 +118,9 @@ async def test_copy_places_files_with_owner_and_keeps_symlinks(
 async def test_destination_symlinks_resolve_inside_the_image(
     context: Path, image: MountedImage, tmp_path: Path
 ) -> None:
-    await image.copy(copy_items(context, "a.txt", "/out/"), (0, 0))
+    await copy(image, copy_items(context, "a.txt", "/out/"), (0, 0))
     assert (image.root / "there" / "a.txt").read_text() == "a"
-    await image.copy(copy_items(context, "a.txt", "/abroad/"), (0, 0))
+    await copy(image, copy_items(context, "a.txt", "/abroad/"), (0, 0))
     assert not (tmp_path / "outside").exists()
     assert (image.root / tmp_path.relative_to("/") / "outside" / "a.txt").read_text() == "a"
 
@@ -125,7 +133,7 @@ async def test_sparse_files_and_hard_links_are_preserved(
         sparse.write(b"begin")
     os.link(context / "d" / "inner" / "c", context / "d" / "same")
     (context / "d" / "sparse").chmod(stat.S_ISUID | 0o755)
-    await image.copy(copy_items(context, "d", "/all"), (0, 0))
+    await copy(image, copy_items(context, "d", "/all"), (0, 0))
     found = (image.root / "all" / "sparse").stat()
     assert (found.st_size, found.st_blocks < 100) == (1 << 40, True)
     assert stat.S_IMODE(found.st_mode) == stat.S_ISUID | 0o755
@@ -135,13 +143,13 @@ async def test_sparse_files_and_hard_links_are_preserved(
 async def test_a_device_is_refused(context: Path, image: MountedImage) -> None:
     os.mknod(context / "d" / "null", stat.S_IFCHR | 0o666, os.makedev(1, 3))
     with pytest.raises(InvalidArgument, match="'null' is a device node"):
-        await image.copy(copy_items(context, "d", "/all"), (0, 0))
+        await copy(image, copy_items(context, "d", "/all"), (0, 0))
 
 
 async def test_layer_contains_only_written_files(context: Path, image: MountedImage) -> None:
     async with image.layer() as nothing:
         assert nothing is None
-    await image.copy(copy_items(context, "a.txt", "/new/"), (0, 0))
+    await copy(image, copy_items(context, "a.txt", "/new/"), (0, 0))
     async with image.layer() as layer:
         assert layer is not None
         content = b"".join([data async for data in layer])
@@ -157,7 +165,7 @@ async def test_moved_files_equal_those_that_another_host_unpacks(
     (context / "twin").hardlink_to(context / "a.txt")
     (context / "b.txt").chmod(0o4751)
     os.utime(context / "b.txt", (500.5, 500.5))
-    await image.copy(copy_items(context, ".", "/there/"), (7, 8))
+    await copy(image, copy_items(context, ".", "/there/"), (7, 8))
     async with image.layer(latest=600) as layer:
         assert layer is not None
         archive = b"".join([chunk async for chunk in layer])
@@ -220,7 +228,7 @@ async def test_hashing_and_copying_write_nothing_to_the_sources(
     context: Path, image: MountedImage
 ) -> None:
     os.utime(context / "a.txt", (5, 5))
-    await image.copy(copy_items(context, ".", "/new/"), (0, 0))
+    await copy(image, copy_items(context, ".", "/new/"), (0, 0))
     assert (context / "a.txt").stat().st_atime == 5
 
 
@@ -231,7 +239,7 @@ async def test_copied_file_replaces_any_entry_without_writing_through_it(
         (context / name).write_text(name)
     (context / "twin").hardlink_to(context / "a.txt")
     (image.root / "twin").write_text("old")
-    await image.copy(copy_items(context, ".", "/"), (0, 0))
+    await copy(image, copy_items(context, ".", "/"), (0, 0))
     for name in ("there", "out", "abroad", "twin"):
         assert not (image.root / name).is_symlink()
         assert (image.root / name).read_text() == (context / name).read_text()

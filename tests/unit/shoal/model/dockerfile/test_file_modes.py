@@ -1,10 +1,7 @@
-"""Values of `--chmod`, parsed here and applied by the program that copies."""
-
-import os
+"""Values of `--chmod`."""
 
 import pytest
 
-from agent.build.builder.copy_program import Copier
 from shoal.model.dockerfile.file_modes import parse_file_mode
 from shoal.model.errors import InvalidArgument
 
@@ -32,12 +29,7 @@ _FILE, _DIRECTORY = 0o100000, 0o040000
     ],
 )
 def test_octal_and_symbolic_modes_are_applied(text: str, before: int, after: int) -> None:
-    parsed = parse_file_mode(text)
-    changes = [
-        (change.affected, change.operator, change.permissions) for change in parsed.changes
-    ]
-    status = os.stat_result((before, *[0] * 9))
-    assert oct(Copier(None, parsed.mode, changes).new_mode(status)) == oct(after)
+    assert oct(parse_file_mode(text).applied_to(before)) == oct(before & ~0o7777 | after)
 
 
 @pytest.mark.parametrize(
