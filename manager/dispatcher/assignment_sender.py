@@ -20,7 +20,7 @@ from manager.dispatcher.assignments import (
 from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.mesh_topology import TopologyAssignments
-from manager.dispatcher.messages import encode_difference, welcome
+from manager.dispatcher.messages import encode_difference, encoded_port, welcome
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.peers import with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
@@ -65,6 +65,8 @@ class AssignmentSender:
         self._decrypted = decrypted
         self._shared: SharedAssignments | None = None
         self._has_deferred_backends = False
+        self._encoded_port = cache(encoded_port)
+        """Holds only the ports of `_shared`."""
         self._peers: tuple[Peer, ...] = ()
         self._draining = draining
         self._networks = networks
@@ -77,7 +79,7 @@ class AssignmentSender:
     def _on_events(self, events: Sequence[Event]) -> None:
         affected: set[NetworkID] = set()
         deferred: set[NetworkID] = set()
-        defers_backends = False
+        defers_backends = defers_routes = False
         nodes = len(self._memory.nodes())
         urgency = Urgency(self._memory, events)
         for event in events:
@@ -86,6 +88,10 @@ class AssignmentSender:
             networks = self._networks.note(event, self._memory)
             can_wait = nodes > SMALL_CLUSTER and urgency.can_wait(event)
             self._on_event(event, can_wait=can_wait)
+            if self._ingress is not None and self._ingress.note(event, can_wait=can_wait):
+                defers_routes |= can_wait
+                if not can_wait:
+                    self._wake_all()
             (deferred if can_wait else affected).update(networks)
             defers_backends |= can_wait and self._may_change_backends(event)
         self._has_deferred_backends |= defers_backends
@@ -98,15 +104,13 @@ class AssignmentSender:
             volumes_changed = self._volumes.may_have_changed(session.node)
             if volumes_changed or not affected.isdisjoint(sent.networks):
                 session.wake()
-            elif defers_backends or not deferred.isdisjoint(sent.networks):
+            elif defers_backends or defers_routes or not deferred.isdisjoint(sent.networks):
                 session.wake_later(nodes)
 
     def _on_event(self, event: Event, *, can_wait: bool) -> None:
         self._draining.note(event)
         self._volumes.note(event)
-        ingress_changed = self._ingress is not None and self._ingress.note(event)
-        ingress_changed |= affects_floating_plans(event, self._memory)
-        if self._topologies.note(event) or ingress_changed:
+        if self._topologies.note(event) or affects_floating_plans(event, self._memory):
             self._wake_all()
         match event.object:
             case Task():
@@ -184,7 +188,9 @@ class AssignmentSender:
                 await write(message)
             if (seconds := session.deferred.seconds_left(monotonic())) is None:
                 await session.woken.wait()
-            elif not seconds or not await wait_for_event(session.woken, seconds):
+            elif seconds:
+                await wait_for_event(session.woken, seconds)
+            else:
                 session.stale = True
             session.woken.clear()
 
@@ -214,6 +220,7 @@ class AssignmentSender:
             self._has_deferred_backends = False
             self._shared = shared_assignments(self._memory, self._peers)
             self._peers = self._shared.peers
+            self._encoded_port.cache_clear()
             _log_failures(self._shared.failures)
         current = assignments_for(
             self._memory,
@@ -246,7 +253,6 @@ class AssignmentSender:
         if session.last_sent is not None and session.merges_peers:
             change = with_peer_changes(change, session.last_sent.mesh)
         session.last_sent = current
-        session.deferred.sent(monotonic())
         session.sequence = 0 if is_complete else session.sequence
         return messages + await self._encode(session, change)
 
@@ -263,7 +269,7 @@ class AssignmentSender:
             to_message(self._stamp(session), assignments.stamp)
             assignments.complete = session.sequence == 1
             assignments.sequence = session.sequence
-            encode_difference(part, assignments.difference)
+            encode_difference(part, assignments.difference, self._encoded_port)
             # An agent has reached the revision only with the last message of a set.
             revision = self._memory.revision if part is last else 0
             session.progress.sent(session.sequence, revision)

@@ -138,6 +138,12 @@ def _published_ports(view: View, service: Service) -> Iterable[IngressPort]:
         )
 
 
+def _used_by(node: NodeID, port: IngressPort) -> IngressPort:
+    """Return a port with the backends that a node uses: its own tasks, if it has any."""
+    own = tuple([backend for backend in port.backends if backend.node_id == node])
+    return msgspec.structs.replace(port, backends=own) if own or port.local_only else port
+
+
 class DecryptedSecrets(msgspec.Struct, frozen=True):
     """Decrypted registry credentials by service, and a function that decrypts secrets."""
 
@@ -262,7 +268,7 @@ def assignments_for(
             prefix6=shared.prefix6,
             ingress=shared.network,
         ),
-        ingress=shared.ingress,
+        ingress=IngressSet(ports=tuple(_used_by(node, port) for port in shared.ingress.ports)),
         managers=shared.managers,
         role=found.assigned_role.value,
         trust=shared.trust,

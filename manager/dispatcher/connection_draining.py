@@ -56,11 +56,6 @@ class AppliedProgress:
         while self._sent and self._sent[0][0] <= sequence:
             self._revision = max(self._revision, self._sent.popleft()[1])
 
-    @property
-    def sequence(self) -> int:
-        """The sequence number of the last message that the agent has applied."""
-        return self._applied
-
     def reached(self, current_revision: int, *, current: bool) -> int:
         """Return the revision that the agent has applied.
 

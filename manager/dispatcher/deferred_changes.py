@@ -1,11 +1,12 @@
 """Decides which changes of other nodes' tasks can wait, and how long. Pure.
 
-Every node on a network gets every change of its tasks, so that work grows with the square of
-the cluster. A change is urgent if a connection could fail without it: a new endpoint, a
-service's first backend, a backend that stops. The others go out with the next message, or
-when the node has had time for its own work.
+Every node on a network needs all its endpoints, and a message costs a node far more than an
+endpoint in it. A change is urgent if a connection could fail without it: a new endpoint, a
+service's first backend, a backend that stops. So is the last task of a service that starts.
+The others go out with the next message, or when their burst is over.
 """
 
+import math
 from collections.abc import Sequence
 
 from manager.serving import gets_requests, holds_requests
@@ -19,12 +20,12 @@ from shoal.model.states import TaskState
 
 SMALL_CLUSTER = 8
 """With up to this many nodes, every change is sent at once."""
-MOST_SECONDS = 1.0
+LARGE_CLUSTER = 50
+"""The next two times hold from this many nodes on, and are shorter in proportion below."""
+QUIET_SECONDS = 1.0
+"""A burst is over when no change has come for this long."""
+MOST_SECONDS = 5.0
 """The longest that a change waits."""
-_PAUSE_FACTOR = 4
-"""A node that needed one unit of time for a message gets a pause of this many."""
-_PAUSE_SECONDS_PER_NODE = 0.01
-"""Sets the shortest pause, because the managers send each change to every node."""
 
 
 class Urgency:
@@ -34,6 +35,7 @@ class Urgency:
         self._view = view
         self._changed = {event.object.id for event in events}
         self._served: dict[tuple[ServiceID, frozenset[NetworkID]], bool] = {}
+        self._unsettled: dict[ServiceID, bool] = {}
 
     def can_wait(self, event: Event) -> bool:
         """Whether nodes other than a task's own can do without this change for a moment."""
@@ -61,7 +63,19 @@ class Urgency:
             return False
         # The tasks of an app reach its starting tasks while none is serving.
         needed = TaskState.STARTING if app_of(after.service_spec.labels) else TaskState.RUNNING
-        return after.status.state < needed or self._has_earlier_backend(after)
+        if after.status.state < needed:
+            return True
+        return self._has_earlier_backend(after) and self._has_more_to_come(after.service_id)
+
+    def _has_more_to_come(self, identity: ServiceID) -> bool:
+        """Whether the service is being updated, or still starts a task."""
+        if identity not in self._unsettled:
+            service = self._view.service(identity)
+            self._unsettled[identity] = bool(service and holds_requests(service)) or any(
+                task.wanted and TaskState.ASSIGNED <= task.status.state < TaskState.RUNNING
+                for task in self._view.tasks_of_service(identity)
+            )
+        return self._unsettled[identity]
 
     def _has_earlier_backend(self, task: Task) -> bool:
         """Whether a task that this batch leaves unchanged serves on the same networks."""
@@ -89,43 +103,32 @@ def _networks(task: Task) -> frozenset[NetworkID]:
 
 
 class DeferredChanges:
-    """Tells when to send one agent the changes that can wait. Times are monotonic seconds."""
+    """Tells when to send one agent the changes that can wait. Times are monotonic seconds.
+
+    A change after a quiet time is due at once. Those of a burst are due when it is over, or
+    has lasted long. Both times grow with the cluster, as its bursts do, so the number of
+    messages does not.
+    """
 
     def __init__(self) -> None:
+        self._quiet_from = -math.inf
         self._deadline: float | None = None
-        self._busy_since: float | None = None
-        self._applied_at = float("-inf")
-        self._pause = 0.0
-        self._shortest_pause = 0.0
 
     def add(self, now: float, nodes: int) -> bool:
-        """Record a change that can wait; return whether it is the first."""
-        if self._deadline is not None:
-            return False
-        self._deadline = now + MOST_SECONDS
-        self._shortest_pause = nodes * _PAUSE_SECONDS_PER_NODE
-        return True
+        """Record a change that can wait; return whether it is the first since `clear`."""
+        share = min(1.0, nodes / LARGE_CLUSTER)
+        is_first = self._deadline is None
+        if is_first:
+            self._deadline = now + (share * MOST_SECONDS if now < self._quiet_from else 0.0)
+        self._quiet_from = now + share * QUIET_SECONDS
+        return is_first
 
     def clear(self) -> None:
         """Record that the assignments were built with all changes so far."""
         self._deadline = None
 
-    def sent(self, now: float) -> None:
-        """Record that the agent got a message."""
-        if self._busy_since is None:
-            self._busy_since = now
-
-    def applied(self, now: float) -> None:
-        """Record that the agent has applied all messages."""
-        if self._busy_since is not None:
-            self._applied_at, self._pause = now, _PAUSE_FACTOR * (now - self._busy_since)
-            self._busy_since = None
-
     def seconds_left(self, now: float) -> float | None:
         """Return how long the changes can still wait; None if there are none."""
         if self._deadline is None:
             return None
-        due = self._deadline
-        if self._busy_since is None:
-            due = min(due, self._applied_at + max(self._pause, self._shortest_pause))
-        return max(0.0, due - now)
+        return max(0.0, round(min(self._deadline, self._quiet_from) - now, 3))

@@ -1,5 +1,6 @@
 """Builds and reads the messages of an agent's session."""
 
+from collections.abc import Callable
 from functools import lru_cache
 
 from msgspec.structs import replace
@@ -8,12 +9,20 @@ from manager.dispatcher.sessions import AgentSession
 from proto import dispatcher_pb2, types_pb2
 from proto.convert import from_message, to_message
 from shoal import __version__
-from shoal.model.assignment import Difference, IngressSet, MeshPart, Peer
+from shoal.model.assignment import (
+    Difference,
+    IngressPort,
+    IngressSet,
+    MeshPart,
+    NetworkEndpoint,
+    Peer,
+)
 from shoal.model.mesh import MeshReport
 from shoal.model.shutdowns import MachineReport
 from shoal.model.volumes.locations import HostVolumes
 
 _MOST_ENCODED_PEERS = 8192
+_MOST_ENCODED_ENDPOINTS = 2048
 
 
 def welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
@@ -55,20 +64,32 @@ def machine_in(
     return from_message(message.machine, MachineReport) if message.HasField("machine") else None
 
 
-def encode_difference(change: Difference, message: types_pb2.Difference) -> None:
-    """Like `to_message`, but all sessions share the encoding of peers and published ports."""
+def encode_difference(
+    change: Difference, message: types_pb2.Difference, port: Callable[[IngressPort], bytes]
+) -> None:
+    """Like `to_message`, but all sessions share the encoding of peers, endpoints and ports.
+
+    `port` is a cached `encoded_port`.
+    """
     mesh = replace(change.mesh, peers=()) if change.mesh is not None else None
-    to_message(replace(change, mesh=mesh, ingress=None), message)
+    to_message(replace(change, mesh=mesh, ingress=None, endpoints=()), message)
+    message.MergeFromString(b"".join(map(_encoded_endpoint, change.endpoints)))
     if change.mesh is not None:
         message.mesh.MergeFromString(b"".join(map(_encoded, change.mesh.peers)))
     if change.ingress is not None:
         message.ingress.SetInParent()
-        message.ingress.MergeFromString(_encoded_ports(change.ingress))
+        message.ingress.MergeFromString(b"".join(map(port, change.ingress.ports)))
 
 
-@lru_cache(maxsize=1)
-def _encoded_ports(ingress: IngressSet) -> bytes:
-    return to_message(ingress, types_pb2.IngressSet()).SerializeToString()
+def encoded_port(port: IngressPort) -> bytes:
+    return to_message(IngressSet(ports=(port,)), types_pb2.IngressSet()).SerializeToString()
+
+
+@lru_cache(maxsize=_MOST_ENCODED_ENDPOINTS)
+def _encoded_endpoint(endpoint: NetworkEndpoint) -> bytes:
+    message = types_pb2.Difference()
+    to_message(endpoint, message.endpoints.add())
+    return message.SerializeToString()
 
 
 @lru_cache(maxsize=_MOST_ENCODED_PEERS)

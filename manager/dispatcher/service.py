@@ -244,7 +244,7 @@ class Dispatcher(DispatcherServicer):
                         case "described":
                             await self._describe(session, message.described)
                         case "applied":
-                            session.note_applied(message.applied.sequence)
+                            session.progress.applied(message.applied.sequence)
                             self._draining.wake()
                         case "resync":
                             session.last_sent = None

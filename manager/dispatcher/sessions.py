@@ -137,14 +137,6 @@ class AgentSession:
         if self.deferred.add(monotonic(), nodes):
             self.woken.set()
 
-    def note_applied(self, sequence: int) -> None:
-        """Record that the agent's network has applied the messages up to `sequence`."""
-        self.progress.applied(sequence)
-        if self.progress.sequence == self.sequence:
-            self.deferred.applied(now := monotonic())
-            if self.deferred.seconds_left(now) is not None:
-                self.woken.set()
-
     def note_machine(self, report: MachineReport | None) -> None:
         if report is not None and report.is_shutting_down:
             self.shuts_down.set()

@@ -43,6 +43,7 @@ class IngressDelivery:
         self._view = view
         self._sealer = sealer
         self._table: RoutingTable | None = None
+        self._lacks_backends = False
         self._names: list[str] | None = None
         """The domains that `_certificates` covers; None if it must be rebuilt."""
         self._certificates: Mapping[str, Payload] = {}
@@ -50,13 +51,19 @@ class IngressDelivery:
         self._default: int | None = None
         self._secrets: Mapping[str, Payload] = {}
 
-    def note(self, event: Event) -> bool:
-        """Record a change; return whether the Traefik nodes may need an update."""
+    def note(self, event: Event, *, can_wait: bool = False) -> bool:
+        """Record a change; return whether the Traefik nodes may need an update.
+
+        A change that `can_wait` keeps the table, so that an urgent one is still reported.
+        """
         if isinstance(event.object, Certificate | CertificateOrder | IngressSettings):
             self._names = None
         if self._table is None or self._matters(event.before) == self._matters(event.after):
             return _says_leaving(event.before) != _says_leaving(event.after)
-        self._table = None
+        if can_wait:
+            self._lacks_backends = True
+        else:
+            self._table = None
         return True
 
     def _matters(self, obj: StoredObject | None) -> object:
@@ -88,8 +95,8 @@ class IngressDelivery:
         tasks = self._view.tasks_of_node(node)
         if not any(is_proxy_spec(task.service_spec) and not task.ended for task in tasks):
             return assignments
-        if self._table is None:
-            self._table = RoutingTable(routing=Routing(on=False))
+        if self._table is None or self._lacks_backends:
+            self._table, self._lacks_backends = RoutingTable(routing=Routing(on=False)), False
             try:
                 self._build()
             except Exception:  # noqa: BLE001 - the last routes stay, and tasks are still assigned

@@ -200,6 +200,7 @@ def _add_hosts_flags(parser: argparse.ArgumentParser) -> None:
     parser.description, parser.formatter_class = hosts.__doc__, argparse.RawTextHelpFormatter
     size = partial(_number_in, range(hosts.MANAGERS, 101))
     parser.add_argument("--sizes", nargs="+", type=size, default=[5, 50])
+    parser.add_argument("--start-only", action="store_true", help="skip the update")
     parser.add_argument("--commit", action="append", default=[])
 
 
@@ -307,7 +308,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.files, arguments.first_files, arguments.rounds
     ),
     "image": lambda arguments: image.image(arguments.replicas, arguments.megabytes),
-    "hosts": lambda arguments: hosts.hosts(arguments.sizes, arguments.commit),
+    "hosts": lambda arguments: hosts.hosts(
+        arguments.sizes, arguments.commit, start_only=arguments.start_only
+    ),
     "backups": lambda arguments: backups.backups(
         arguments.parts, arguments.megabytes, arguments.recovery_megabytes
     ),

@@ -27,36 +27,44 @@ _SECONDS = 600.0
 _UPDATE_CONFIG = {"Parallelism": 1, "Monitor": _MONITOR_SECONDS * 10**9}
 
 
-def hosts(sizes: Sequence[int], commits: Sequence[str]) -> dict[str, Any]:
+def hosts(sizes: Sequence[int], commits: Sequence[str], *, start_only: bool) -> dict[str, Any]:
     """Return the results for each size, and those of the last divided by those of the first."""
-    found = _version(sizes, sys.executable)
+    found = _version(sizes, sys.executable, start_only=start_only)
     for commit in commits:
         with earlier(commit) as version:
-            found[commit] = _version(sizes, str(version.python))
+            found[commit] = _version(sizes, str(version.python), start_only=start_only)
     return found
 
 
-def _version(sizes: Sequence[int], python: str) -> dict[str, Any]:
-    results = [_measure(size, python) for size in sizes]
+def _version(sizes: Sequence[int], python: str, *, start_only: bool) -> dict[str, Any]:
+    results = [_measure(size, python, start_only=start_only) for size in sizes]
     first, last = results[0], results[-1]
-    ratios = {
-        f"{step}_ratio": round(last[step]["seconds"] / first[step]["seconds"], 1)
-        for step in ("start", "update", "replacement")
-    }
-    return {"hosts_ratio": round(sizes[-1] / sizes[0], 1), **ratios, "sizes": results}
+    found: dict[str, Any] = {"hosts_ratio": round(sizes[-1] / sizes[0], 1)}
+    for step in first:
+        found[f"{step}_ratio"] = round(last[step]["seconds"] / first[step]["seconds"], 1)
+        if used := first[step].get("processor_seconds"):
+            found[f"{step}_processor_ratios"] = {
+                kind: round(last[step]["processor_seconds"][kind] / used[kind], 1)
+                for kind in ("manager", "agent", "machine")
+            }
+    found["sizes"] = [
+        {"hosts": size, "replicas": REPLICAS_PER_HOST * size, **steps}
+        for size, steps in zip(sizes, results, strict=True)
+    ]
+    return found
 
 
-def _measure(size: int, python: str) -> dict[str, Any]:
-    replicas = REPLICAS_PER_HOST * size
+def _measure(size: int, python: str, *, start_only: bool) -> dict[str, dict[str, Any]]:
     with sandbox(MANAGERS, size - MANAGERS, python, images=()) as cluster:
         first = cluster[0]
         load_images(first, ("demo-web-1", "demo-web-2"))
         first.ask("POST", "/networks/create", {"Name": _NAME, "Driver": "overlay"})
-        start = _timed(cluster, lambda: _start(first, replicas))
+        start = _timed(cluster, lambda: _start(first, REPLICAS_PER_HOST * size))
+        if start_only:
+            return {"start": start}
         update = _timed(cluster, lambda: _update(first))
-    steps = {"start": start, "update": update}
-    steps["replacement"] = {"seconds": round(update["seconds"] - _MONITOR_SECONDS, 2)}
-    return {"hosts": size, "replicas": replicas, **steps}
+    replacement = {"seconds": round(update["seconds"] - _MONITOR_SECONDS, 2)}
+    return {"start": start, "update": update, "replacement": replacement}
 
 
 def _timed(cluster: Sequence[Host], step: Callable[[], None]) -> dict[str, Any]:

@@ -3,6 +3,7 @@
 from collections.abc import Container
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -43,6 +44,7 @@ from shoal.model.objects import (
     StoredObject,
     Task,
 )
+from shoal.model.shoal_labels import LOCAL_ONLY
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, LogDriver
 from shoal.model.states import NodeRole, NodeState
@@ -114,6 +116,22 @@ def test_published_ports_do_not_route_to_down_node() -> None:
     lost = make_node("n2", state=NodeState.DOWN)
     (port,) = shared_assignments(tables(make_node("n1"), lost, service, *tasks)).ingress.ports
     assert [backend.node_id for backend in port.backends] == [N1]
+
+
+@pytest.mark.parametrize(("local_only", "elsewhere"), [("false", ["n1", "n2"]), ("true", [])])
+def test_node_gets_only_the_backends_that_it_uses(local_only: str, elsewhere: list) -> None:
+    spec = make_spec(labels={LOCAL_ONLY: local_only})
+    service = make_service("s1", spec, endpoint=Endpoint(ports=(INGRESS,)))
+    view = tables(
+        *map(make_node, ("n1", "n2", "n3")),
+        service,
+        make_task("t1", service, node="n1", addresses=("10.1.0.2",)),
+        make_task("t2", service, slot=2, node="n2", addresses=("10.2.0.2",)),
+        make_task("t3", service, slot=3, node="n3", desired_state=S.SHUTDOWN, addresses=("x",)),
+    )
+    for node, expected in (("n1", ["n1"]), ("n3", elsewhere)):
+        (port,) = made(view, NodeID(node), DecryptedSecrets({}, bytes)).ingress.ports
+        assert [backend.node_id for backend in port.backends] == expected
 
 
 def test_assignments_list_mesh_peers_and_managers() -> None:

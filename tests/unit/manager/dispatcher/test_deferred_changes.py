@@ -1,11 +1,18 @@
 """In a large cluster, changes that no client needs at once share messages."""
 
 import asyncio
+import math
 
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.deferred_changes import MOST_SECONDS, SMALL_CLUSTER, DeferredChanges
+from manager.dispatcher.deferred_changes import (
+    LARGE_CLUSTER,
+    MOST_SECONDS,
+    QUIET_SECONDS,
+    SMALL_CLUSTER,
+    DeferredChanges,
+)
 from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
@@ -21,7 +28,7 @@ pytestmark = pytest.mark.looptime(noop_cycles=0)
 
 PORTS = (PortConfig(protocol="tcp", target_port=80, published_port=8080),)
 APPLY_SECONDS = 0.2
-AT_ONCE = 0.1
+AT_ONCE = 0.05
 TASKS = [TaskID(f"web{number}") for number in range(10)]
 
 
@@ -64,7 +71,7 @@ def backends(agent: Agent) -> set[str]:
     return by_port
 
 
-async def test_further_replicas_share_messages_and_arrive_within_the_limit() -> None:
+async def test_further_replicas_share_messages_and_the_last_is_sent_at_once() -> None:
     async with world(1, 1) as made:
         client = await cluster(made)
         before = len(client.stamps)
@@ -72,7 +79,7 @@ async def test_further_replicas_share_messages_and_arrive_within_the_limit() -> 
             await report(made, TaskState.STARTING, name)
             await report(made, TaskState.RUNNING, name)
         assert backends(made.agents["n1"]) >= set(TASKS[:-1])
-        await asyncio.sleep(MOST_SECONDS + AT_ONCE)
+        await asyncio.sleep(AT_ONCE)
         assert backends(client) == set(TASKS)
         assert len(client.stamps) - before <= 3
 
@@ -98,6 +105,7 @@ async def test_starting_task_of_an_app_without_backends_is_sent_at_once() -> Non
 async def test_lost_backend_is_sent_at_once_with_its_deferred_successor(fails: bool) -> None:
     async with world(4, 1) as made:
         client = await cluster(made)
+        await report(made, TaskState.STARTING, TASKS[1])
         await report(made, TaskState.RUNNING, TASKS[0])
         await asyncio.sleep(AT_ONCE)
         await report(made, TaskState.RUNNING, TASKS[1])
@@ -131,14 +139,29 @@ async def test_agent_that_reports_nothing_gets_deferred_changes_within_the_limit
         for name in TASKS[:2]:
             await report(made, TaskState.RUNNING, name)
             await asyncio.sleep(AT_ONCE)
-        await asyncio.sleep(MOST_SECONDS)
+        await asyncio.sleep(QUIET_SECONDS)
         assert backends(client) == set(TASKS[:2])
 
 
-@pytest.mark.parametrize(("nodes", "pause"), [(10, 0.2), (50, 0.5), (500, MOST_SECONDS)])
-def test_pause_grows_with_apply_time_and_cluster_size(nodes: int, pause: float) -> None:
-    changes = DeferredChanges()
-    changes.sent(0.0)
-    changes.applied(0.05)
-    changes.add(0.05, nodes)
-    assert changes.seconds_left(0.05) == pytest.approx(pause)
+def sending_times(nodes: int, changes: list[float]) -> list[float]:
+    deferred, times, last = DeferredChanges(), [], 0.0
+    for now in (*changes, math.inf):
+        if (left := deferred.seconds_left(last)) is not None and last + left <= now:
+            times.append(last + left)
+            deferred.clear()
+        deferred.add(last := now, nodes)
+    return times
+
+
+@pytest.mark.parametrize("nodes", [10, 25, LARGE_CLUSTER])
+@pytest.mark.parametrize("tasks_per_node", [2, 200])
+def test_number_of_messages_in_a_burst_depends_on_neither_nodes_nor_tasks(
+    nodes: int, tasks_per_node: int
+) -> None:
+    changes = [n * 0.26 / tasks_per_node for n in range(nodes * tasks_per_node)]
+    assert len(sending_times(nodes, changes)) == 4
+
+
+def test_no_change_waits_longer_than_the_limits() -> None:
+    changes = [n / 2 for n in range(15)]
+    assert sending_times(1000, changes) == [0, 0.5 + MOST_SECONDS, 7 + QUIET_SECONDS]

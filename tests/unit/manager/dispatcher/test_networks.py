@@ -223,7 +223,7 @@ def test_published_port_lists_backend_address_and_node() -> None:
     assert found is not None
     status = TaskStatus(state=TaskState.RUNNING, addresses=("10.129.1.9",))
     cluster.put(msgspec.structs.replace(found, status=status))
-    (port,) = cluster.at(N3).ingress.ports
+    (port,) = cluster.at(N1).ingress.ports
     assert port.local_only
     assert [(b.address, b.port, b.node_id) for b in port.backends] == [("10.129.1.9", 80, N1)]
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from agent.cluster.assignments import merge
 from manager.dispatcher.assignments import difference
-from manager.dispatcher.messages import encode_difference
+from manager.dispatcher.messages import encode_difference, encoded_port
 from manager.dispatcher.peers import peers_in, peers_of, with_peer_changes
 from manager.store.codec import encode
 from manager.store.keys import describe_key
@@ -57,7 +57,7 @@ def test_mesh_is_sent_whole_if_more_than_peers_changed():
 def test_shared_encoding_decodes_to_the_same_difference(peers):
     change = Difference(mesh=MeshPart(subnet="s", port=4000, peers=peers), role="worker")
     message = types_pb2.Difference()
-    encode_difference(change, message)
+    encode_difference(change, message, encoded_port)
     assert from_message(message, Difference) == change
 
 
