@@ -6,11 +6,11 @@ otherwise give everyone its own `postgres`.
 
 Nodes that need an image at the same time form a queue: each pulls from an earlier one, even
 while that one is still pulling. So the registry serves one pull, and no node serves more than
-two.
+two. They also share one query for the image's copies.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any
 
 from msgspec.structs import asdict
@@ -36,6 +36,19 @@ ACCESS: Access = {
     "/shoal.Images/ListBuiltSteps": MANAGERS,
 }
 
+SHARED_SECONDS = 5.0
+"""How long after its start a query for an image's copies serves further nodes."""
+
+
+class _Lookup:
+    """A query for an image's copies. `readers` needed the image before it began."""
+
+    def __init__(self, readers: Iterable[NodeID]) -> None:
+        self.readers = set(readers)
+        self.began = monotonic()
+        self.lock = asyncio.Lock()
+        self.copies: list[Copy] | None = None
+
 
 class ImageLocations(images_pb2_grpc.ImagesServicer):
     """Implements the gRPC service `Images`.
@@ -54,6 +67,7 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
         self._current = current
         self._clock = clock
         self._hosts = hosts
+        self._lookups: dict[str, _Lookup] = {}
 
     @override
     async def Find(
@@ -72,8 +86,8 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
             FailedPrecondition: a node did not respond. After `Unavailable`, the reader would
                 wait for that node through every manager before it tries the registry.
         """
-        reference, began = parse_reference(request.image).tagged(), monotonic()
-        found = await self._copies(reference, reader)
+        reference = parse_reference(request.image).tagged()
+        found, began = await self._shared_copies(reference, reader)
         newest = max(found, key=lambda each: each.tagged_at).digest if found else ""
         digest = reference.digest or newest  # a worker's response must not change it
         copies = [copy for copy in found if copy.digest == digest]
@@ -98,6 +112,34 @@ class ImageLocations(images_pb2_grpc.ImagesServicer):
                 if reader.has_tickets
             },
         )
+
+    async def _shared_copies(
+        self, reference: Reference, reader: Reader
+    ) -> tuple[list[Copy], float]:
+        """Return the copies on other nodes, and when the query for them began."""
+        if (lookup := self._lookup_for(reference, reader)) is not None:
+            async with lookup.lock:
+                if lookup.copies is None:
+                    lookup.copies = await self._copies(reference, Reader(has_tickets=True))
+            if all(copy.now for copy in lookup.copies):  # or a holder ignores tickets
+                return [c for c in lookup.copies if c.node != reader.node], lookup.began
+        began = monotonic()
+        return await self._copies(reference, reader), began
+
+    def _lookup_for(self, reference: Reference, reader: Reader) -> _Lookup | None:
+        """Return the query that a waiting node shares. If it asks again, it gets a new one."""
+        if not reference.digest or not reader.has_tickets:
+            return None
+        oldest = monotonic() - SHARED_SECONDS
+        self._lookups = {k: each for k, each in self._lookups.items() if each.began > oldest}
+        lookup = self._lookups.get(reference.full)
+        if lookup is None or reader.node not in lookup.readers:
+            waiting = self._hosts.waiting_for(reference.digest)
+            if reader.node not in waiting:
+                return None
+            lookup = self._lookups[reference.full] = _Lookup(waiting)
+        lookup.readers.remove(reader.node)
+        return lookup
 
     async def _copies(self, reference: Reference, reader: Reader) -> list[Copy]:
         """Query the managers and a few workers; more workers only if copies are scarce."""

@@ -21,6 +21,7 @@ class Agents:
         images: for each node, the images it has: digest to whether no registry has it.
         asked: the nodes that were queried for an image, in order.
         seeds: the states of volumes, by node and name.
+        clock: added to the description of an image by an agent that accepts tickets.
     """
 
     def __init__(self, directory: Path, images: dict[str, dict[str, bool]]) -> None:
@@ -28,6 +29,7 @@ class Agents:
         self.images = images
         self.asked: list[str] = []
         self.seeds: dict[tuple[str, str], SeedState] = {}
+        self.clock: dict[str, str] = {}
 
     async def connect(self, node: NodeID) -> AgentConnection:
         path = self._directory / node
@@ -66,7 +68,7 @@ class Agents:
         if digest not in self.images[node]:
             return b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n"
         told = {"Digest": digest, "TaggedAt": "", "MadeHere": self.images[node][digest]}
-        return _json(told)
+        return _json({**told, **self.clock})
 
 
 def _json(answer: object) -> bytes:

@@ -12,6 +12,7 @@ from proto.images_pb2 import FindImageRequest
 from shoal.common.clock import SystemClock
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.ids import NodeID
+from shoal.model.states import TaskState
 from tests.builders import make_node, make_service, make_spec, make_task
 from tests.unit.manager.dispatcher.image_agents import Agents
 from tests.unit.manager.images.test_copies import DIGEST, MANAGER, NAME, memory
@@ -53,6 +54,34 @@ async def test_lookup_queries_more_workers_only_if_copies_are_scarce(
         found = await locations.find(FindImageRequest(image=NAME), Reader(NodeID("new")))
     assert len(agents.asked) == queried
     assert len(found.addresses) == min(len(having), queried)
+
+
+@pytest.mark.parametrize("takes_tickets", [True, False])
+async def test_waiting_nodes_share_one_lookup_once(tmp_path, monkeypatch, takes_tickets):
+    monkeypatch.setattr("manager.images.locations.sign", lambda *_: "ticket")
+    web = make_service(spec=make_spec(image=NAME))
+    view = memory(make_node("m1", role=MANAGER), *map(make_node, (*WAITING, "late")), web)
+    for node in WAITING:
+        view.put(make_task(f"on-{node}", web, node=node, state=TaskState.PREPARING))
+    images = {"m1": {DIGEST: True}, **{node: {} for node in (*WAITING, "late")}}
+    async with Agents(tmp_path, images).serving() as agents:
+        agents.clock = {"Now": "2026-01-01T00:00:00+00:00"} if takes_tickets else {}
+        hosts = ImageHosts(view, agents, 7946)
+        locations = ImageLocations(hosts, Mock(), SystemClock(), lambda: asyncio.sleep(0))
+
+        def find(node):
+            return locations.find(FindImageRequest(image=NAME), Reader(node, has_tickets=True))
+
+        async with asyncio.TaskGroup() as group:
+            answers = [group.create_task(find(node)) for node in WAITING]
+        assert all(answer.result().made_here for answer in answers)
+        assert agents.asked.count("m1") == (1 if takes_tickets else 1 + len(WAITING))
+        images["m1"].clear()
+        with pytest.raises(NotFound):
+            await find(WAITING[0])
+        images["m1"][DIGEST] = True
+        view.put(make_task("on-late", web, node="late", state=TaskState.PREPARING))
+        assert (await find("late")).made_here
 
 
 @pytest.mark.parametrize(
