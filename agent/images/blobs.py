@@ -6,6 +6,7 @@ there is complete and correct. Blocking: the store calls it in threads.
 
 import hashlib
 import os
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import IO
 
@@ -64,24 +65,23 @@ class BlobStore:
         except FileNotFoundError as error:
             raise NotFound(f"blob {digest} is not in the image store") from error
 
-    def add_file(self, file: Path, digest: str) -> None:
-        """Move a file into the store. The caller must have verified its digest."""
-        if self.has(digest):
-            return
-        with file.open("rb") as content:
-            os.fsync(content.fileno())
-        file.chmod(0o600)
-        file.rename(self.path(digest))
-        sync_directory(self._root)
+    def add(self, documents: Iterable[bytes], files: Mapping[str, Path], staging: Path) -> None:
+        """Store small documents, and move files in whose digests the caller has verified.
 
-    def write(self, content: bytes, staging: Path) -> str:
-        """Store a small document and return its digest. `staging` is on the same disk."""
-        digest = "sha256:" + hashlib.sha256(content).hexdigest()
-        if not self.has(digest):
-            file = staging / digest.removeprefix("sha256:")
-            file.write_bytes(content)
-            self.add_file(file, digest)
-        return digest
+        `staging` is a directory on the same disk.
+        """
+        new = {digest: file for digest, file in files.items() if not self.has(digest)}
+        for content in documents:
+            if not self.has(digest := "sha256:" + hashlib.sha256(content).hexdigest()):
+                new[digest] = staging / digest.removeprefix("sha256:")
+                new[digest].write_bytes(content)
+        for digest, file in new.items():
+            with file.open("rb") as opened:
+                os.fsync(opened.fileno())
+            file.chmod(0o600)
+            file.rename(self.path(digest))
+        if new:
+            sync_directory(self._root)
 
     def delete(self, digest: str) -> None:
         self.signatures_path(digest).unlink(missing_ok=True)

@@ -2,8 +2,7 @@
 
 import asyncio
 import tempfile
-from collections.abc import Callable, Iterable
-from functools import partial
+from collections.abc import Iterable
 from pathlib import Path
 
 from agent.disk.state_files import empty
@@ -14,13 +13,10 @@ from agent.images.catalog import ImageRecord
 from agent.images.from_records import make_image
 from agent.images.image import Image
 from agent.images.in_use import Leases
-from agent.images.layers import LayerStore
-from agent.images.progress import run_concurrently
+from agent.images.layers import LayerStore, OnLayer
 from agent.images.settings import ImageSettings
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument
-
-OnLayer = Callable[[documents.Descriptor, int], None]  # with the bytes that are unpacked
 
 
 class ImageContent:
@@ -52,10 +48,7 @@ class ImageContent:
 
     def _add_blobs(self, incoming: IncomingImage) -> None:
         with tempfile.TemporaryDirectory(dir=self.tmp) as staging:
-            for content in incoming.documents.values():
-                self.blobs.write(content, Path(staging))
-        for digest, file in incoming.staged.items():
-            self.blobs.add_file(file, digest)
+            self.blobs.add(incoming.documents.values(), incoming.staged, Path(staging))
         for layer in incoming.manifest.layers:
             if not self.blobs.has(layer.digest):
                 raise InvalidArgument(f"layer {layer.digest} is missing from the image")
@@ -66,15 +59,8 @@ class ImageContent:
         diff_ids: tuple[str, ...],
         on_unpacked: OnLayer = lambda *_: None,
     ) -> None:
-        async def unpack(diff_id: str, layer: documents.Descriptor) -> None:
-            await self.layers.ensure_unpacked(
-                diff_id, layer.digest, partial(on_unpacked, layer)
-            )
-            on_unpacked(layer, layer.size)
-
-        pairs = zip(diff_ids, manifest.layers, strict=True)
-        missing = {one: layer for one, layer in pairs if not self.layers.has(one)}
-        await run_concurrently(unpack(*pair) for pair in missing.items())
+        blobs = dict(zip(diff_ids, manifest.layers, strict=True))
+        await self.layers.ensure_unpacked(blobs, on_unpacked)
 
     def read_image(self, record: ImageRecord) -> Image:
         document = documents.parse_config(self.blobs.read(record.id))

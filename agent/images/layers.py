@@ -10,8 +10,9 @@ layer from that recipe (`agent.build.builder.copy_layers`).
 import asyncio
 import os
 import weakref
-from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import AsyncExitStack, contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -19,18 +20,21 @@ import msgspec
 from agent.disk.tree_removal import remove_tree, temporary_directory
 from agent.images import zstd
 from agent.images.blobs import BlobStore
+from agent.images.manifest import Descriptor
+from agent.images.progress import run_concurrently
+from agent.images.unpacker import Unpacker, running_unpacker
 from agent.images.written_files import LayerFiles
-from shoal.common.aio.child_processes import child_process, isolated_python
-from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.linux.libc import sync_file_system
-from shoal.common.linux.synced_files import sync_directory, write_synced
+from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import Internal, InvalidArgument, ResourceExhausted
+from shoal.model.errors import InvalidArgument
 
-_PROGRAM = Path(__file__).with_name("unpack.py")
 _GIB = 1 << 30
 _GZIP = b"\x1f\x8b"
 _PROGRESS_SECONDS = 1.0
+
+OnLayer = Callable[[Descriptor, int], None]  # with the bytes that are unpacked
 
 
 class LayerLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,12 +57,6 @@ class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
     blob: str = ""  # unused, but earlier versions need the field in `<hex>.json`
 
 
-class _Outcome(msgspec.Struct, frozen=True, kw_only=True):
-    ok: Unpacked | None = None
-    refused: str = ""
-    full: str = ""
-
-
 def digests_file(layer: Path) -> Path:
     """Return where builds may keep the digests of a layer's files."""
     return layer.with_suffix(".digests")
@@ -75,6 +73,7 @@ class LayerStore:
         self._blobs = blobs
         self._limits = limits
         self._slots = asyncio.Semaphore(parallel)
+        self._unpackers = asyncio.Semaphore(parallel)
         self._locks = weakref.WeakValueDictionary[str, asyncio.Lock]()
 
     def prepare(self) -> None:
@@ -110,19 +109,30 @@ class LayerStore:
         digests_file(path).unlink(missing_ok=True)
 
     async def ensure_unpacked(
-        self, diff_id: str, blob: str, on_read: Callable[[int], None] = lambda _: None
+        self, blobs: Mapping[str, Descriptor], on_read: OnLayer = lambda *_: None
     ) -> None:
-        """Unpack a layer if necessary. Concurrent calls for the same layer share the work.
+        """Unpack the layers that are missing, given by diff id, and sync them together.
 
-        `on_read` receives the number of bytes read so far, until the blob is fully read.
+        Concurrent calls for the same layer share the work.
         """
-        if self.has(diff_id):
-            return
-        lock = self._locks.setdefault(diff_id, asyncio.Lock())
-        # Held while unpacking: other callers need the same layer and wait for it.
-        async with lock, self._slots:
-            if not self.has(diff_id):
-                await self._unpack(diff_id, blob, on_read)
+        blobs = {diff_id: blob for diff_id, blob in blobs.items() if not self.has(diff_id)}
+        async with self._missing(blobs) as missing:
+            for diff_id in blobs.keys() - missing:
+                on_read(blobs[diff_id], blobs[diff_id].size)
+            if missing:
+                await self._unpack_all({one: blobs[one] for one in missing}, on_read)
+
+    async def unpack_arriving(
+        self, file: Path, write: Callable[[], Awaitable[None]], target: Path
+    ) -> tuple[str, LayerFiles]:
+        """Unpack a tar file while `write` fills it; return its diff id and files for `adopt`.
+
+        It takes no slot, so that a slow sender holds up nobody else.
+        """
+        await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
+        with await open_in_thread(lambda: file.open("w+b")) as content:
+            async with running_unpacker(self._limits) as unpacker:
+                return await unpacker.unpack("the archive", content.fileno(), target, write)
 
     def add_recipes(self, recipes: Mapping[str, str]) -> None:
         """Record the recipe of each layer. A power cut may lose it, which only costs time."""
@@ -142,64 +152,79 @@ class LayerStore:
 
     async def adopt(self, written: Mapping[str, LayerFiles]) -> None:
         """Move a build's files into place as layers where possible, to skip unpacking."""
-        limits, new = self._limits, dict[str, LayerFiles]()
-        async with AsyncExitStack() as held:
-            for diff_id, files in sorted(written.items()):  # one order, against deadlocks
-                await held.enter_async_context(self._locks.setdefault(diff_id, asyncio.Lock()))
-                fits = files.size <= min(limits.file, limits.bytes)
-                if fits and files.members <= limits.members and not self.has(diff_id):
-                    new[diff_id] = files
-            if new:
-                await uninterrupted(asyncio.to_thread(self._adopt, new))
+        most = min(self._limits.file, self._limits.bytes)
+        fitting = [
+            diff_id
+            for diff_id, files in written.items()
+            if files.size <= most and files.members <= self._limits.members
+        ]
+        async with self._missing(fitting) as missing:
+            if missing:
+                new = {diff_id: written[diff_id] for diff_id in missing}
+                await uninterrupted(asyncio.to_thread(self._publish, new))
 
-    def _adopt(self, written: Mapping[str, LayerFiles]) -> None:
-        for diff_id, files in written.items():
+    @asynccontextmanager
+    async def _missing(self, diff_ids: Collection[str]) -> AsyncIterator[list[str]]:
+        """Yield the layers that do not exist. Other callers who need one of them wait."""
+        async with AsyncExitStack() as held:
+            for diff_id in sorted(diff_ids):  # one order, against deadlocks
+                lock = self._locks.setdefault(diff_id, asyncio.Lock())
+                await held.enter_async_context(lock)
+            yield [diff_id for diff_id in diff_ids if not self.has(diff_id)]
+
+    async def _unpack_all(self, blobs: Mapping[str, Descriptor], on_read: OnLayer) -> None:
+        unpacked: dict[str, LayerFiles] = {}
+
+        async def unpack(diff_id: str, blob: Descriptor) -> None:
+            target, report = work / self.path(diff_id).name, partial(on_read, blob)
+            async with self._slots:
+                unpacked[diff_id] = await self._unpack(
+                    unpacker, diff_id, blob.digest, target, report
+                )
+            report(blob.size)
+
+        async with temporary_directory(self._tmp) as work:
+            async with self._unpackers, running_unpacker(self._limits) as unpacker:
+                await run_concurrently(unpack(*pair) for pair in blobs.items())
+            # Otherwise the removal of `work` could empty a layer while it is published.
+            await uninterrupted(asyncio.to_thread(self._publish, unpacked))
+
+    async def _unpack(
+        self,
+        unpacker: Unpacker,
+        diff_id: str,
+        blob: str,
+        target: Path,
+        on_read: Callable[[int], None],
+    ) -> LayerFiles:
+        file, name = self._blobs.path(blob), f"layer {blob[:19]}"
+        await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
+        head = await asyncio.to_thread(_head, file)
+        if zstd.is_zstd(head):  # the child cannot read it
+            async with zstd.decompressed(file) as plain:
+                found, files = await unpacker.unpack(name, plain, target)
+        else:
+            with file.open("rb") as content, _reporting_offset(content.fileno(), on_read):
+                found, files = await unpacker.unpack(name, content.fileno(), target)
+        # Docker gives plugins the digest of their gzip file, which has its own checksum.
+        is_plugin = diff_id == blob and head.startswith(_GZIP)
+        if diff_id != found and not is_plugin:
+            raise InvalidArgument(
+                f"layer {blob} has diff id {found}, "
+                f"but the image's configuration says {diff_id}"
+            )
+        return files
+
+    def _publish(self, layers: Mapping[str, LayerFiles]) -> None:
+        """Sync the layers and their size files, and only then give them their names."""
+        for diff_id, files in layers.items():
             unpacked = Unpacked(size=files.size, members=files.members, diff_id=diff_id)
-            self._size_file(diff_id).write_bytes(msgspec.json.encode(unpacked))
+            Path(f"{files.directory}.json").write_bytes(msgspec.json.encode(unpacked))
         sync_file_system(self._root)
-        for diff_id, files in written.items():
+        for diff_id, files in layers.items():
+            Path(f"{files.directory}.json").rename(self._size_file(diff_id))
             files.directory.rename(self.path(diff_id))
         sync_directory(self._root)
-
-    async def _unpack(self, diff_id: str, blob: str, on_read: Callable[[int], None]) -> None:
-        async with temporary_directory(self._tmp) as work:
-            target = work / "layer"
-            target.mkdir(mode=0o755)
-            file = self._blobs.path(blob)
-            head = await asyncio.to_thread(_head, file)
-            if zstd.is_zstd(head):  # the child cannot read it
-                async with zstd.decompressed(file) as plain:
-                    unpacked = await self._run_unpacker(blob, plain, target)
-            else:
-                with file.open("rb") as content, _reporting_offset(content.fileno(), on_read):
-                    unpacked = await self._run_unpacker(blob, content.fileno(), target)
-            # Docker gives plugins the digest of their gzip file, which has its own checksum.
-            is_plugin = diff_id == blob and head.startswith(_GZIP)
-            if diff_id != unpacked.diff_id and not is_plugin:
-                raise InvalidArgument(
-                    f"layer {blob} has diff id {unpacked.diff_id}, "
-                    f"but the image's configuration says {diff_id}"
-                )
-            # Otherwise the removal of `work` could empty the layer while it is published.
-            await uninterrupted(asyncio.to_thread(self._publish, target, diff_id, unpacked))
-
-    def _publish(self, target: Path, diff_id: str, unpacked: Unpacked) -> None:
-        write_synced(self._size_file(diff_id), msgspec.json.encode(unpacked))
-        target.rename(self.path(diff_id))
-        sync_directory(self._root)
-
-    async def _run_unpacker(self, blob: str, content: int, target: Path) -> Unpacked:
-        """Run the child process. It is killed if the caller is cancelled."""
-        async with child_process(
-            *isolated_python(_PROGRAM),
-            *(str(target), msgspec.json.encode(self._limits).decode()),
-            stdin=content,
-            stdout=asyncio.subprocess.PIPE,
-            stderr=asyncio.subprocess.PIPE,
-            env={"LC_ALL": "C.UTF-8"},
-        ) as unpacking:
-            stdout, stderr = await unpacking.communicate()
-        return _parse_outcome(blob, unpacking.returncode, stdout, stderr)
 
     def _size_file(self, diff_id: str) -> Path:
         return self._root / f"{diff_id.removeprefix('sha256:')}.json"
@@ -222,21 +247,6 @@ def _reporting_offset(descriptor: int, on_read: Callable[[int], None]) -> Iterat
         yield
     finally:
         timer.cancel()
-
-
-def _parse_outcome(name: str, code: int | None, stdout: bytes, stderr: bytes) -> Unpacked:
-    layer = f"layer {name[:19]}"
-    if code != 0:
-        last_line = stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise Internal(
-            f"{layer} could not be unpacked: the unpacker exited with code {code}: {last_line}"
-        )
-    outcome = msgspec.json.decode(stdout, type=_Outcome)
-    if outcome.full:
-        raise ResourceExhausted(f"{layer} could not be unpacked: {outcome.full}")
-    if outcome.ok is None:
-        raise InvalidArgument(f"{layer} is refused: {outcome.refused}")
-    return outcome.ok
 
 
 def _head(file: Path) -> bytes:

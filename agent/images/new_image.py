@@ -6,6 +6,7 @@ result is added to the store like any other image.
 
 import asyncio
 from collections.abc import AsyncIterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -112,6 +113,16 @@ class ImageMaker:
                     files = await uninterrupted(moving)
                 layers.append(NewLayer(digest=digest, archive=file, files=files))
             return await self.make_from(draft, layers)
+
+    async def make_while_receiving(self, draft: Draft, archive: AsyncIterable[bytes]) -> Image:
+        """Like `make`, but unpack the archive as it arrives. It is a plain or gzipped tar."""
+        async with self._store.temporary_directory() as work:
+            file = work / "layer.tar"
+            write = partial(self._store.write_decompressed, archive, file)
+            digest, files = await self._store.unpack_arriving(file, write, work / "files")
+            return await self.make_from(
+                draft, [NewLayer(digest=digest, archive=file, files=files)]
+            )
 
     async def make_from(self, draft: Draft, layers: Sequence[NewLayer]) -> Image:
         """Create an image with these new layers, lowest first, and add it to the store."""

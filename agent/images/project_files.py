@@ -41,7 +41,7 @@ async def store_files(maker: ImageMaker, name: str, archive: AsyncIterable[bytes
         )
     draft = Draft(config=ContainerConfig(), platform=maker.platform(""), comment=name)
     try:
-        image = await maker.make(draft, _with_header(archive))
+        image = await maker.make_while_receiving(draft, _with_header(archive))
     except (OSError, ResourceExhausted) as error:
         reason = disk_full_error(error) if isinstance(error, OSError) else error
         if reason is None:

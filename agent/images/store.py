@@ -40,7 +40,7 @@ from agent.images.catalog import (
     without_names,
 )
 from agent.images.catalog_file import CatalogFile
-from agent.images.content import ImageContent, OnLayer
+from agent.images.content import ImageContent
 from agent.images.downloads import Downloads
 from agent.images.from_records import (
     LoadResult,
@@ -53,6 +53,7 @@ from agent.images.from_records import (
 )
 from agent.images.image import HistoryRow, Image, Origin, Progress
 from agent.images.in_use import ImagesInUse
+from agent.images.layers import OnLayer
 from agent.images.name_guard import NameGuard
 from agent.images.other_hosts import OtherHosts
 from agent.images.platforms import Platform
@@ -87,6 +88,7 @@ class ImageStore:
         self._downloads = Downloads(
             self._tmp / "downloads", self._blobs.find, clock, self._settings.retry_seconds
         )
+        self.unpack_arriving = self._content.layers.unpack_arriving
         self.registries = self._settings.registries
         self.max_archive_bytes = self._settings.archive_bytes
         self.trust = ImageTrust(self._settings.policy, self._blobs, lambda: self._catalog)

@@ -1,45 +1,44 @@
-"""A program that unpacks one layer for overlay mounts, run in a child process for each layer.
+"""A program that unpacks layers for overlay mounts, each in a forked process of its own.
 
-Archives are not trusted. Before it reads a header, it confines itself to the target directory
-(chroot, own mount and network namespaces, few capabilities, resource limits). It rejects paths
-that escape and content that exceeds the limits. Whiteouts become character devices 0/0, opaque
-directories get overlay's attribute. The caller, `agent.images.layers`, checks the diff id and
-publishes.
+Archives are not trusted. Before that process reads a header, it confines itself to the target
+directory (chroot, own mount and network namespaces, few capabilities, resource limits). It
+rejects paths that escape and content that exceeds the limits. Whiteouts become character
+devices 0/0, opaque directories get overlay's attribute. `agent.images.layers` checks the diff
+id, syncs and publishes.
 
 It imports no library, because it must start fast and nothing can be imported after chroot:
 
-    python -I -S -X utf8 unpack.py TARGET LIMITS_AS_JSON < blob
+    python -I -S -X utf8 unpack.py LIMITS_AS_JSON
 
-One JSON object on stdout: `{"ok": {...}}`, `{"refused": message}` or `{"full": message}`.
+Stdin is a socket with one message for each layer: the target directory, and descriptors of the
+blob and of a socket to the caller. The blob may grow until the caller shuts that socket down.
+It gets one JSON object: `{"ok": {...}}`, `{"refused": message}` or `{"full": message}`.
 """
 
-import contextlib
 import ctypes
 import errno
-import hashlib
 import json
 import os
-import re
 import resource
+import select
+import signal
+import socket
 import stat
 import sys
 import tarfile
-import zlib
 from collections.abc import Iterator
 from typing import IO, Any, Final, NoReturn, cast
 
 from agent.disk import overlay_attributes
 from agent.disk.confinement import confine
+from agent.images.layer_stream import CHUNK, LayerStream, Member, Refused
 from shoal.common.linux import libc
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 
 PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
 """Marks an archive of a project's files: it has no whiteouts, and must have its end blocks."""
-_CHUNK: Final = 1 << 18
-_COPY: Final = 1 << 20
 _MAX_DEPTH: Final = 200
 _MAX_LINKS: Final = 40
-_MAX_HEADER: Final = 1 << 20
 _WHITEOUT: Final = ".wh."
 _OPAQUE: Final = ".wh..wh..opq"
 _AUFS_PREFIX: Final = ".wh..wh."
@@ -49,141 +48,13 @@ _KEPT_XATTRS: Final = ("user.", "security.capability")
 _DROPPED_XATTRS: Final = "user.overlay."
 # These say that a member's content is elsewhere, so without them it would be wrong.
 _REFUSED_XATTRS: Final = ("trusted.overlay.redirect", "trusted.overlay.metacopy")
-_GZIP: Final = b"\x1f\x8b"
-_ZSTD: Final = b"\x28\xb5\x2f\xfd"
-# A regular file's header as Shoal and Go write it: name, mode, uid, gid, size, time, checksum.
-_PLAIN_HEADER: Final = re.compile(
-    rb"(.{100})([0-7]{7})\0([0-7]{7})\0([0-7]{7})\0([0-7]{11})\0([0-7]{11})\0([0-7]{6})\0 "
-    rb"0\0{100}ustar\x0000\0{64}(?:\0{16}|0{7}\x000{7}\0)\0{167}",
-    re.DOTALL,
-)
+_CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
+_MAX_MESSAGE: Final = 1 << 13
+_GROWTH_SECONDS: Final = 0.05
 
 _CAPABILITY_VERSION_3: Final = 0x20080522
 # CHOWN, DAC_OVERRIDE, FOWNER, FSETID, SYS_ADMIN (trusted attributes), MKNOD, SETFCAP
 _CAPABILITIES: Final = sum(1 << bit for bit in (0, 1, 3, 4, 21, 27, 31))
-
-
-class Refused(Exception):
-    """The layer is malicious or broken; the message says how."""
-
-
-class LayerStream:
-    """The byte stream of a layer: decompresses it, limits its size, and computes its diff id.
-
-    tarfile calls `read`. `finish` reads the rest, because the diff id covers the whole stream.
-    """
-
-    def __init__(self, source: IO[bytes], max_bytes: int) -> None:
-        self._source = source
-        self._max_bytes = max_bytes
-        self._diff = hashlib.sha256()
-        self._buffer = memoryview(b"")
-        self.total = 0
-        self._first = self._next_chunk()
-        self._chunks = self._gunzip() if self._first.startswith(_GZIP) else self._plain()
-        if self._first.startswith(_ZSTD):
-            raise Refused("it is compressed with zstd, which is not supported: use gzip")
-
-    def read(self, size: int) -> bytes:
-        """Return between 1 and `size` bytes, or nothing at the end."""
-        while not self._buffer:
-            chunk = next(self._chunks, None)
-            if chunk is None:
-                return b""
-            self.total += len(chunk)
-            if self.total > self._max_bytes:
-                raise Refused(f"it unpacks to more than {self._max_bytes} bytes")
-            self._diff.update(chunk)
-            self._buffer = memoryview(chunk)
-        taken = bytes(self._buffer[:size])
-        self._buffer = self._buffer[size:]
-        return taken
-
-    def finish(self) -> None:
-        """Read to the end. Only zeros may follow the end of the archive."""
-        while chunk := self.read(_CHUNK):
-            if chunk.count(0) != len(chunk):
-                raise Refused("there is data after the end of the archive")
-
-    def diff_id(self) -> str:
-        return "sha256:" + self._diff.hexdigest()
-
-    def _next_chunk(self) -> bytes:
-        return self._source.read(_CHUNK)
-
-    def _plain(self) -> Iterator[bytes]:
-        chunk = self._first
-        while chunk:
-            yield chunk
-            chunk = self._next_chunk()
-
-    def _gunzip(self) -> Iterator[bytes]:
-        """Decompress all gzip members in chunks, so a gzip bomb cannot exhaust memory."""
-        chunk = self._first
-        while chunk:
-            member: Any = zlib.decompressobj(wbits=31)
-            while not member.eof:
-                if not chunk:
-                    raise Refused("its gzip stream ends early")
-                yield from _inflate(member, chunk)
-                chunk = member.unused_data if member.eof else self._next_chunk()
-            chunk = chunk or self._next_chunk()
-
-
-def _inflate(member: Any, chunk: bytes) -> Iterator[bytes]:
-    while chunk and not member.eof:
-        try:
-            plain = member.decompress(chunk, _COPY)
-        except zlib.error as error:
-            raise Refused(f"its gzip stream is broken: {error}") from error
-        if plain:
-            yield plain
-        chunk = member.unconsumed_tail
-
-
-class Member(tarfile.TarInfo):
-    """A tar header that raises on corruption, which tarfile would treat as the end."""
-
-    @classmethod
-    def fromtarfile(  # type: ignore[explicit-override]  # `override` is no part of 3.11's typing
-        cls, tarfile_: tarfile.TarFile
-    ) -> "Member":
-        try:
-            return super().fromtarfile(tarfile_)
-        except (tarfile.EOFHeaderError, tarfile.EmptyHeaderError):  # type: ignore[attr-defined]
-            raise
-        except tarfile.HeaderError as error:
-            raise Refused(f"its archive has a broken header: {error}") from error
-        except (ValueError, LookupError, OverflowError) as error:
-            raise Refused(f"its archive has an unreadable header: {error}") from error
-
-    @classmethod
-    def frombuf(  # type: ignore[explicit-override]  # `override` is no part of 3.11's typing
-        cls, buf: bytes | bytearray, encoding: str, errors: str
-    ) -> "Member":
-        """Parse a header. A plain one is matched at once: tarfile takes five times as long."""
-        plain = _PLAIN_HEADER.fullmatch(buf)
-        if plain is None or int(plain[7], 8) != sum(buf[:148] + b" " * 8 + buf[156:345]):
-            return super().frombuf(buf, encoding, errors)
-        member = cls(plain[1].partition(b"\0")[0].decode(encoding, errors))
-        numbers = [int(field, 8) for field in plain.groups()[1:]]
-        member.mode, member.uid, member.gid, member.size, member.mtime, member.chksum = numbers
-        return member
-
-    def _proc_pax(self, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
-        return self._check_size()._call_tarfile("_proc_pax", tarfile_)
-
-    def _proc_gnulong(self, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
-        return self._check_size()._call_tarfile("_proc_gnulong", tarfile_)
-
-    def _call_tarfile(self, method: str, tarfile_: tarfile.TarFile) -> tarfile.TarInfo:
-        return cast("tarfile.TarInfo", getattr(super(), method)(tarfile_))
-
-    def _check_size(self) -> "Member":
-        """Reject large extended headers: tarfile reads them into memory whole."""
-        if not 0 <= self.size <= _MAX_HEADER:
-            raise Refused(f"its archive has a header of {self.size} bytes")
-        return self
 
 
 class Unpacker:
@@ -200,45 +71,46 @@ class Unpacker:
         self.members += 1
         if self.members > self._limits["members"]:
             raise Refused(f"it has more than {self._limits['members']} members")
-        parts = self._path_parts(member.name)
-        if not parts:
+        directory, name = self._place(member.name)
+        path = f"{directory}/{name}"
+        if not name:
             if member.isdir():
                 self._set_attributes(".", member)
-            return
-        directory, name = self._parent_directory(parts), parts[-1]
-        path = f"{directory}/{name}"
-        if name.startswith(_WHITEOUT) and PROJECT_FILES_HEADER not in archive.pax_headers:
+        elif name.startswith(_WHITEOUT) and PROJECT_FILES_HEADER not in archive.pax_headers:
             self._whiteout(directory, name)
+        elif member.isreg():
+            self._file(archive, member, path)
         elif member.isdir():
             self._directory(path, member)
         else:
             self._remove_existing(path)
-            self._non_directory(archive, member, path)
+            self._special(member, path)
 
     def finish(self) -> None:
         """Set directory mtimes last, since adding files would change them."""
         for path, when in reversed(self._times.items()):
-            _set_time(path, when)
+            os.utime(path, (when, when), follow_symlinks=False)
 
-    def _path_parts(self, name: str) -> list[str]:
+    def _place(self, path: str) -> tuple[str, str]:
+        """Return the directory of a member, which is created if it is missing, and its name."""
+        directory, _, name = f"./{self._normalized(path)}".rpartition("/")
+        if directory not in self._times:  # else not replaced since: see `_remove_existing`
+            directory = self._resolve_directory(directory.split("/")[1:], make=True)
+        return directory, name
+
+    def _normalized(self, name: str) -> str:
+        """Return a path relative to the root, which itself is ""."""
         if len(name.encode("utf-8", "surrogateescape")) > self._limits["path"]:
             raise Refused(f"a path is longer than {self._limits['path']} bytes")
         if "\0" in name:
             raise Refused(f"a path holds a zero byte: {name!r}")
         # Like Docker, resolve `..` in the text, without following links.
-        parts = [part for part in os.path.normpath(name).split("/") if part not in {"", "."}]
-        if ".." in parts:
+        path = os.path.normpath(name).lstrip("/")
+        if path.partition("/")[0] == "..":
             raise Refused(f"a path climbs out of it: {name!r}")
-        if len(parts) > _MAX_DEPTH:
+        if path.count("/") >= _MAX_DEPTH:
             raise Refused(f"a path is deeper than {_MAX_DEPTH} directories")
-        return parts
-
-    def _parent_directory(self, parts: list[str]) -> str:
-        """Return the member's directory, and create it if it is missing."""
-        path = "/".join((".", *parts[:-1]))
-        if path in self._times:
-            return path  # created before, and not replaced since: see `_remove_existing`
-        return self._resolve_directory(parts[:-1], make=True)
+        return "" if path == "." else path
 
     def _resolve_directory(self, parts: list[str], *, make: bool) -> str:
         """Resolve a path, following symlinks as the container would."""
@@ -305,15 +177,11 @@ class Unpacker:
                 os.setxattr(path, overlay_attributes.OPAQUE, b"y")
         self._set_attributes(path, member)
 
-    def _non_directory(
-        self, archive: tarfile.TarFile, member: tarfile.TarInfo, path: str
-    ) -> None:
-        if member.isreg():
-            self._file(archive, member, path)
-        elif member.islnk():
+    def _special(self, member: tarfile.TarInfo, path: str) -> None:
+        if member.islnk():
             self._hardlink(member, path)
             return
-        elif member.issym():
+        if member.issym():
             self._symlink(member, path)
         elif member.isfifo():
             os.mkfifo(path, 0o600)
@@ -335,19 +203,24 @@ class Unpacker:
         source = archive.extractfile(member) if member.issparse() else archive.fileobj
         if source is None:
             raise Refused(f"{member.name!r} has no content")
-        flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        target, left = os.open(path, flags, 0o600), member.size
         try:
-            while left and (chunk := source.read(min(left, _COPY))):
-                _write_chunk(target, chunk, member.size - left)
-                left -= len(chunk)
+            target = os.open(path, _CREATE, 0o600)
+        except FileExistsError:
+            self._remove_existing(path)
+            target = os.open(path, _CREATE, 0o600)
+        try:
+            done = 0
+            while done < member.size:
+                if not (chunk := source.read(min(member.size - done, CHUNK))):
+                    raise Refused(f"its archive ends within {member.name!r}")
+                _write_chunk(target, chunk, done)
+                done += len(chunk)
+            self._set_attributes(target, member)
         finally:
             os.close(target)
-        if left:
-            raise Refused(f"its archive ends within {member.name!r}")
 
     def _hardlink(self, member: tarfile.TarInfo, path: str) -> None:
-        parts = self._path_parts(member.linkname)
+        parts = self._normalized(member.linkname).split("/")
         target = "/".join((self._resolve_directory(parts[:-1], make=False), *parts[-1:]))
         mode = _mode(target)
         if mode is None or not (stat.S_ISREG(mode) or stat.S_ISLNK(mode)):
@@ -368,30 +241,31 @@ class Unpacker:
         kind = stat.S_IFCHR if member.ischr() else stat.S_IFBLK
         os.mknod(path, kind | 0o600, os.makedev(member.devmajor, member.devminor))
 
-    def _set_attributes(self, path: str, member: tarfile.TarInfo) -> None:
+    def _set_attributes(self, file: str | int, member: tarfile.TarInfo) -> None:
         """Set owner, mode, attributes and time. The owner is first: chown clears mode bits."""
-        os.lchown(path, member.uid, member.gid)
-        if not member.issym():
-            os.chmod(path, member.mode & 0o7777)
+        is_open = isinstance(file, int)  # Python does not take `follow_symlinks=False` then
+        os.chown(file, member.uid, member.gid, follow_symlinks=is_open)
+        if is_open or not member.issym():
+            os.chmod(file, member.mode & 0o7777)
         for key, value in member.pax_headers.items():
             if key.startswith(_XATTR):
-                self._xattr(path, member, key[len(_XATTR) :], value)
-        if member.isdir():
-            self._times[path] = member.mtime
+                self._xattr(file, member, key[len(_XATTR) :], value)
+        if isinstance(file, str) and member.isdir():
+            self._times[file] = member.mtime
         else:
-            _set_time(path, member.mtime)
+            os.utime(file, (member.mtime, member.mtime), follow_symlinks=is_open)
 
-    def _xattr(self, path: str, member: tarfile.TarInfo, name: str, value: str) -> None:
+    def _xattr(self, file: str | int, member: tarfile.TarInfo, name: str, value: str) -> None:
         if name in _REFUSED_XATTRS:
             raise Refused(f"{member.name!r} sets the attribute {name!r}")
         if not name.startswith(_KEPT_XATTRS) or name.startswith(_DROPPED_XATTRS):
             return  # the build machine's labels, ACLs and storage details mean nothing here
         raw = value.encode("utf-8", "surrogateescape")
-        if name.startswith("user."):
-            with contextlib.suppress(OSError):  # some file systems and kinds of file lack them
-                os.setxattr(path, name, raw, follow_symlinks=False)
-        else:
-            os.setxattr(path, name, raw, follow_symlinks=False)
+        try:
+            os.setxattr(file, name, raw, follow_symlinks=isinstance(file, int))
+        except OSError:
+            if not name.startswith("user."):  # some file systems and kinds of file lack these
+                raise
 
 
 def _write_chunk(target: int, chunk: bytes, offset: int) -> None:
@@ -409,10 +283,6 @@ def _mode(path: str) -> int | None:
         return os.lstat(path).st_mode
     except FileNotFoundError:
         return None
-
-
-def _set_time(path: str, when: float) -> None:
-    os.utime(path, (when, when), follow_symlinks=False)
 
 
 def _remove_tree(path: str) -> None:
@@ -443,15 +313,14 @@ def _restrict(target: str, limits: dict[str, Any]) -> None:
     libc.check(libc.LIBC.capset(header, sets), "capset")
 
 
-def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
+def unpack(source: Iterator[bytes], limits: dict[str, Any]) -> dict[str, Any]:
     """Unpack the stream into the current directory. The process must be confined already."""
     stream = LayerStream(source, limits["bytes"])
     unpacker = Unpacker(limits)
     try:
         with tarfile.open(
             fileobj=cast("IO[bytes]", stream),
-            mode="r|",
-            bufsize=1 << 16,  # small, because tarfile copies all of it for each header
+            mode="r:",  # "r|" would copy its whole buffer for each header
             tarinfo=Member,
             encoding="utf-8",
             errors="surrogateescape",
@@ -459,23 +328,24 @@ def unpack(source: IO[bytes], limits: dict[str, Any]) -> dict[str, Any]:
             for member in archive:
                 unpacker.add(archive, member)
                 archive.members = []  # type: ignore[attr-defined]  # tarfile keeps them all
-            _rest_is_zeros(archive)
     except tarfile.TarError as error:
         raise Refused(f"it is not a valid tar archive: {error}") from error
     stream.finish()
     if PROJECT_FILES_HEADER in archive.pax_headers and stream.total <= archive.offset:
         raise Refused("its archive is incomplete: the end blocks are missing")
     unpacker.finish()
-    libc.sync_file_system("/")  # before the directory is moved into place
     return {"size": unpacker.size, "members": unpacker.members, "diff_id": stream.diff_id()}
 
 
-def _rest_is_zeros(archive: tarfile.TarFile) -> None:
-    """Check that the data tarfile buffered past the end is all zeros."""
-    rest = cast("IO[bytes]", archive.fileobj)
-    while chunk := rest.read(_CHUNK):
-        if chunk.count(0) != len(chunk):
-            raise Refused("there is data after the end of the archive")
+def _growing(blob: int, caller: int) -> Iterator[bytes]:
+    """Yield the chunks of a blob, which ends once the caller has shut its socket down."""
+    is_complete = False
+    while True:
+        while chunk := os.read(blob, CHUNK):
+            yield chunk
+        if is_complete:
+            return
+        is_complete = bool(select.select([caller], [], [], _GROWTH_SECONDS)[0])
 
 
 def _outcome_of(error: OSError) -> dict[str, str]:
@@ -486,12 +356,11 @@ def _outcome_of(error: OSError) -> dict[str, str]:
     return {"refused": f"a member cannot be placed: {error}"}
 
 
-def main() -> NoReturn:
-    """Confine the process, unpack, print one JSON object, and skip exit handlers."""
-    target, limits = sys.argv[1], json.loads(sys.argv[2])
+def _unpack_confined(target: str, blob: int, caller: int, limits: dict[str, Any]) -> NoReturn:
+    """Confine the process, unpack, send one JSON object, and skip exit handlers."""
     _restrict(target, limits)
     try:
-        outcome: dict[str, Any] = {"ok": unpack(sys.stdin.buffer, limits)}
+        outcome: dict[str, Any] = {"ok": unpack(_growing(blob, caller), limits)}
     except Refused as refused:
         outcome = {"refused": str(refused)}
     except OSError as error:
@@ -500,9 +369,23 @@ def main() -> NoReturn:
         outcome = {"refused": f"a member has an impossible attribute: {error}"}
     except (MemoryError, RecursionError):
         outcome = {"refused": "its headers need more memory than any valid archive does"}
-    sys.stdout.write(json.dumps(outcome, ensure_ascii=True) + "\n")
-    sys.stdout.flush()
+    with open(caller, "wb", closefd=False) as answer:
+        answer.write(json.dumps(outcome).encode())
     os._exit(0)
+
+
+def main() -> None:
+    """Fork for each layer, which takes a fraction of the time that starting Python does."""
+    limits = json.loads(sys.argv[1])
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # leaves no zombies
+    layers = socket.socket(fileno=sys.stdin.fileno())
+    while (message := socket.recv_fds(layers, _MAX_MESSAGE, 2))[0]:
+        target, (blob, caller) = message[:2]
+        if not os.fork():
+            layers.close()  # out of reach of this layer's archive
+            _unpack_confined(os.fsdecode(target), blob, caller, limits)
+        os.close(blob)
+        os.close(caller)
 
 
 if __name__ == "__main__":

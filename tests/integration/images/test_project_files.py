@@ -1,5 +1,6 @@
 """Uploaded project files are stored as an untagged image."""
 
+import asyncio
 import gzip
 import subprocess
 import tarfile
@@ -17,7 +18,7 @@ from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, is_uploaded
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied, ResourceExhausted
 from tests.integration.images.signing import REJECT, write_policy
 from tests.integration.images.test_trust import opened
-from tests.unit.agent.images.crafting import docker_archive, entry, folder, pieces, tar
+from tests.unit.agent.images.crafting import docker_archive, entry, folder, pieces, sha, tar
 
 pytestmark = pytest.mark.root
 
@@ -83,6 +84,25 @@ async def test_incomplete_archive_leaves_nothing(
     with pytest.raises(InvalidArgument, match="cannot store the project's files"):
         await upload(store, ARCHIVE[:length])
     assert (store.list(), stored_files(tmp_path / "images")) == ((), [])
+
+
+async def test_files_are_unpacked_while_they_arrive(store: ImageStore, tmp_path: Path) -> None:
+    rest = b"x" * 3_000_000 + bytes(3_000_000)
+    archive = tar(folder("files"), entry("files/first", b"1"), entry("files/rest", rest))
+
+    async def body() -> AsyncIterator[bytes]:
+        async for piece in pieces(archive[:4_000_000], 10_000):
+            yield piece
+        async with asyncio.timeout(60):
+            while not await asyncio.to_thread(lambda: any(tmp_path.rglob("first"))):  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        yield archive[4_000_000:]
+
+    name = await store_files(ImageMaker(store, SystemClock()), NAME, body())
+    async with unpacked_files(store, name) as files:
+        assert (files / "rest").read_bytes() == rest
+    [layer] = store.find(name).layers
+    assert sha(store.blob_path(layer).read_bytes()) == layer
 
 
 async def test_broken_connection_leaves_nothing(store: ImageStore, tmp_path: Path) -> None:

@@ -10,17 +10,24 @@ import subprocess
 import tarfile
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from agent.images import layers, unpacker
 from agent.images.blobs import BlobStore
 from agent.images.layers import LayerLimits, LayerStore
+from agent.images.manifest import Descriptor
 from shoal.model.errors import InvalidArgument
 from tests.unit.agent.images.crafting import entry, folder, packed, sha, tar
 
 pytestmark = pytest.mark.root
 
 LIMITS = LayerLimits(bytes=20_000_000, file=5_000_000, members=200, path=1000)
+
+
+def blob_of(content: bytes) -> Descriptor:
+    return Descriptor(digest=sha(content), size=len(content))
 
 
 class Bench:
@@ -37,8 +44,13 @@ class Bench:
     async def unpack(self, plain: bytes, blob: bytes | None = None, diff: str = "") -> Path:
         content = plain if blob is None else blob
         self.blobs.path(sha(content)).write_bytes(content)
-        await self.layers.ensure_unpacked(diff or sha(plain), sha(content))
+        await self.layers.ensure_unpacked({diff or sha(plain): blob_of(content)})
         return self.layers.path(diff or sha(plain))
+
+    def stored(self, archives: list[bytes]) -> dict[str, Descriptor]:
+        for archive in archives:
+            self.blobs.path(sha(archive)).write_bytes(archive)
+        return {sha(archive): blob_of(archive) for archive in archives}
 
     def assert_nothing_left(self) -> None:
         assert list(self.tmp.iterdir()) == []
@@ -286,7 +298,7 @@ async def test_wrong_digests_are_refused(bench: Bench) -> None:
         await bench.unpack(plain, diff=sha(b"other"))
     bench.blobs.path(sha(b"announced")).write_bytes(plain)
     with pytest.raises(InvalidArgument, match="has diff id"):  # corrupted on disk
-        await bench.layers.ensure_unpacked(sha(b"announced"), sha(b"announced"))
+        await bench.layers.ensure_unpacked({sha(b"announced"): blob_of(b"announced")})
     bench.assert_nothing_left()
 
 
@@ -297,6 +309,34 @@ async def test_concurrent_unpacks_share_one_layer(bench: Bench) -> None:
             group.create_task(bench.unpack(plain))
     assert bench.layers.diff_ids() == {sha(plain)}
     assert list(bench.tmp.iterdir()) == []
+
+
+async def test_layers_of_an_image_share_one_program_and_one_sync(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    starts, syncs = Mock(wraps=unpacker.child_process), Mock()
+    monkeypatch.setattr(unpacker, "child_process", starts)
+    monkeypatch.setattr(layers, "sync_file_system", syncs)
+    archives = [tar(entry(f"file-{number}", b"x")) for number in range(20)]
+    await bench.layers.ensure_unpacked(bench.stored(archives))
+    assert (starts.call_count, syncs.call_count) == (1, 1)
+    for number, archive in enumerate(archives):
+        assert os.listdir(bench.layers.path(sha(archive))) == [f"file-{number}"]
+
+
+async def test_images_with_the_same_layers_in_another_order_are_unpacked(bench: Bench) -> None:
+    archives = [tar(entry(f"file-{number}")) for number in range(4)]
+    async with asyncio.timeout(60), asyncio.TaskGroup() as group:
+        for some in (archives[1:2], archives, archives[::-1]):
+            group.create_task(bench.layers.ensure_unpacked(bench.stored(some)))
+    assert bench.layers.diff_ids() == set(map(sha, archives))
+
+
+async def test_refused_layer_stops_the_others(bench: Bench) -> None:
+    large = tar(*(entry(f"file-{number}", b"x" * 50_000) for number in range(200)))
+    with pytest.raises(InvalidArgument, match="climbs out"):
+        await bench.layers.ensure_unpacked(bench.stored([large, tar(entry("../up"))]))
+    bench.assert_nothing_left()
 
 
 async def test_gnu_tar_sparse_file_is_unpacked(bench: Bench, tmp_path: Path) -> None:
