@@ -1,4 +1,4 @@
-"""Measure a deploy whose project has a large dump, or many small files, in a read-only bind.
+"""Measure a deploy whose project has a large dump, or many small files, in a bind.
 
 The baseline is `tar | sha256sum` of the same folder, in the same run.
 """
@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from scripts.benchmarks.host import Host, one_host
+from scripts.benchmarks.host import Host, one_host, peak_megabytes
 
 MEGABYTE = 1_000_000
 _FILES_PER_DIRECTORY = 500
@@ -21,37 +21,41 @@ services:
   db:
     image: demo/sleep:1
     pull_policy: never
-    volumes: ["./init:/init:ro"]
+    volumes: ["./init:/init:MODE"]
     deploy: {update_config: {monitor: 1ms}}
 """
 
 
-def binds(megabytes: int, files: int) -> dict[str, Any]:
+def binds(megabytes: int, files: int, *, is_writable: bool) -> dict[str, Any]:
     """Return the time and peak memory of a first deploy, and the time of an unchanged one."""
     with one_host() as host, tempfile.TemporaryDirectory() as directory:
         project = Path(directory)
-        _write_project(project, megabytes, files)
+        (project / "compose.yaml").write_text(
+            _COMPOSE.replace("MODE", "rw" if is_writable else "ro")
+        )
+        _write_files(project, megabytes, files)
+        os.sync()  # or the deploy's sync would wait for these files too
         began = time.monotonic()
         subprocess.run(["sh", "-c", "tar -c init | sha256sum >&2"], cwd=project, check=True)
         baseline = time.monotonic() - began
         agent = host.pids()["agent"]
-        before = _peak_megabytes(agent)
+        before = peak_megabytes(agent)
         seconds, client = _deploy(host, project)
         return {
             "megabytes": megabytes,
             "files": files,
+            "writable": is_writable,
             "seconds": round(seconds, 1),
             "tar_and_hash_seconds": round(baseline, 1),
             "ratio": round(seconds / baseline, 1),
             "unchanged_seconds": round(_deploy(host, project)[0], 1),
             "client_peak_mb": client,
             "agent_peak_mb_before": before,
-            "agent_peak_mb": _peak_megabytes(agent),
+            "agent_peak_mb": peak_megabytes(agent),
         }
 
 
-def _write_project(project: Path, megabytes: int, files: int) -> None:
-    (project / "compose.yaml").write_text(_COMPOSE)
+def _write_files(project: Path, megabytes: int, files: int) -> None:
     (project / "init").mkdir()
     with (project / "init" / "dump.sql").open("wb") as dump:
         for _ in range(megabytes):
@@ -72,8 +76,3 @@ def _deploy(host: Host, project: Path) -> tuple[float, int]:
     if process.returncode:
         raise SystemExit("shoal deploy failed")
     return time.monotonic() - began, usage.ru_maxrss * 1024 // MEGABYTE
-
-
-def _peak_megabytes(pid: int) -> int:
-    status = Path(f"/proc/{pid}/status").read_text()
-    return int(status.partition("VmHWM:")[2].split()[0]) * 1024 // MEGABYTE

@@ -24,6 +24,7 @@ from scripts.benchmarks import (
     idle,
     image,
     ingress,
+    layers,
     logs,
     memory,
     mesh,
@@ -87,6 +88,7 @@ def main() -> int:
         ("image", _add_image_flags),
         ("hosts", _add_hosts_flags),
         ("binds", _add_binds_flags),
+        ("layers", _add_layers_flags),
         ("backups", _add_backups_flags),
         ("dashboard", _add_dashboard_flags),
         ("deploy", _add_deploy_flags),
@@ -218,6 +220,12 @@ def _add_image_flags(parser: argparse.ArgumentParser) -> None:
 def _add_binds_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--megabytes", type=int, default=1000)
     parser.add_argument("--files", type=int, default=0)
+    parser.add_argument("--writable", action="store_true")
+
+
+def _add_layers_flags(parser: argparse.ArgumentParser) -> None:
+    for flag, default in (("layers", 32), ("files", 4800), ("rounds", 3)):
+        parser.add_argument(f"--{flag}", type=int, default=default)
 
 
 def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
@@ -314,7 +322,12 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "backups": lambda arguments: backups.backups(
         arguments.parts, arguments.megabytes, arguments.recovery_megabytes
     ),
-    "binds": lambda arguments: binds.binds(arguments.megabytes, arguments.files),
+    "binds": lambda arguments: binds.binds(
+        arguments.megabytes, arguments.files, is_writable=arguments.writable
+    ),
+    "layers": lambda arguments: layers.layers(
+        arguments.layers, arguments.files, arguments.rounds
+    ),
     "schedule": lambda arguments: schedule.schedule(
         arguments.tasks, arguments.nodes, arguments.more, arguments.passes
     ),
