@@ -1,21 +1,17 @@
 """Builds a deploy request from a project and the command line."""
 
 import asyncio
-import contextlib
-import os
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
 from shoal.cli.apps.deploy_options import DeployOptions
+from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.client.api import Client
-from shoal.cli.client.docker_config import DockerConfig
 from shoal.cli.compose import implied_project
 from shoal.cli.compose.origin import project_commit, project_origin
 from shoal.cli.compose.project import Project
 from shoal.model.api.apps import DeployRequest
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
-from shoal.model.formats.image_reference import parse_reference
-from shoal.model.formats.registry_auth import RegistryAuth
+from shoal.model.errors import NotFound
 
 
 def services_to_deploy(project: Project, options: DeployOptions) -> list[str]:
@@ -53,24 +49,6 @@ async def deploy_request(
         origin=await asyncio.to_thread(project_origin, project.directory),
         commit=await asyncio.to_thread(project_commit, project.directory),
     )
-
-
-async def credentials_for(
-    images: Iterable[str], warn: Callable[[str], None]
-) -> dict[str, RegistryAuth]:
-    """Return the user's credentials for these images' registries only."""
-    registries = set()
-    for image in images:
-        with contextlib.suppress(InvalidArgument):  # the manager reports it with its location
-            registries.add(parse_reference(image).domain)
-    config, found = DockerConfig.load(os.environ), {}
-    for registry in sorted(registries):
-        try:
-            if auth := await config.credentials(registry):
-                found[registry] = auth
-        except ClusterError as error:  # public images need none
-            warn(f"Continuing without credentials for {registry}: {error}")
-    return found
 
 
 async def last_exposed_ports(client: Client, project: Project) -> list[str]:

@@ -10,9 +10,9 @@ from shoal.cli.apps.app_selection import (
     current_app,
     list_apps,
 )
-from shoal.cli.apps.deploy_request import credentials_for
 from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.history import version_number
+from shoal.cli.apps.registry_logins import credentials_for
 from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import named_app
