@@ -9,6 +9,10 @@ from shoal.model.sidecars import is_sidecar
 from shoal.model.states import NodeState, TaskState, UpdateState
 
 _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
+AT_ONCE = "replacing all tasks at once"
+"""The status message of an update that ignores `Parallelism`, and the reason of its tasks."""
+STANDS_BY = "stands by in case its successor fails"
+"""The reason of a task that such an update has replaced, but not stopped yet."""
 
 
 def gets_requests(view: View, task: Task) -> bool:
@@ -31,8 +35,13 @@ def _awaits_sidecars(view: View, task: Task) -> bool:
 
 
 def is_wanted_and_running(task: Task) -> bool:
-    """Whether the task is running (healthy, if checked) and is not stopping."""
-    return task.status.state is TaskState.RUNNING and task.wanted
+    """Whether the task is running (healthy, if checked) and neither stops nor stands by."""
+    return task.status.state is TaskState.RUNNING and task.wanted and not stands_by(task)
+
+
+def stands_by(task: Task) -> bool:
+    """Whether the task is kept without requests until its successor has lasted."""
+    return task.reason == STANDS_BY
 
 
 def is_last_to_stop(view: View, task: Task) -> bool:

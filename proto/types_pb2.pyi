@@ -1240,8 +1240,10 @@ class RoutedPorts(_message.Message):
     PORTS_FIELD_NUMBER: _builtins.int
     HOST_ADDRESS_FIELD_NUMBER: _builtins.int
     IN_UPDATE_FIELD_NUMBER: _builtins.int
+    LISTENS_WITHIN_FIELD_NUMBER: _builtins.int
     host_address: _builtins.str
     in_update: _builtins.bool
+    listens_within: _builtins.int
     @_builtins.property
     def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
@@ -1250,10 +1252,11 @@ class RoutedPorts(_message.Message):
         ports: _abc.Iterable[_builtins.int] | None = ...,
         host_address: _builtins.str = ...,
         in_update: _builtins.bool = ...,
+        listens_within: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["host_address", b"host_address", "in_update", b"in_update", "ports", b"ports"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["host_address", b"host_address", "in_update", b"in_update", "listens_within", b"listens_within", "ports", b"ports"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

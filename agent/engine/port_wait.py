@@ -25,6 +25,8 @@ _log = structlog.get_logger(__name__)
 
 _CONNECT_SECONDS = 1.0
 _SHORTEST_PAUSE, _LONGEST_PAUSE, _PAUSE_PER_AGE = 0.02, 0.5, 0.05
+_LISTING_PAUSE = 0.1
+"""Listing sockets costs far more than connecting to one."""
 _SILENT_SECONDS = 3.0
 _FURTHER_PORTS_SECONDS = 20.0
 """Timeout for the other ports once one routed port is open; a route may be unused."""
@@ -53,13 +55,16 @@ class PortWait:
         self._now = now
         self._began = now()
         self._first_open = math.inf
+        self._shortest_pause = _SHORTEST_PAUSE
         self._accepted: set[int] = set()
         self.reason = ""
 
     async def pause(self) -> None:
         """Sleep until the next check is due."""
         age = self._now() - self._began
-        await asyncio.sleep(min(max(age * _PAUSE_PER_AGE, _SHORTEST_PAUSE), _LONGEST_PAUSE))
+        await asyncio.sleep(
+            min(max(age * _PAUSE_PER_AGE, self._shortest_pause), _LONGEST_PAUSE)
+        )
 
     async def is_over(self, container: Container, addresses: Sequence[str]) -> bool:
         """Check the ports once; return whether the wait is over.
@@ -72,6 +77,10 @@ class PortWait:
             return True
         ports = {_resolved(port, container) for port in routed.ports} - {0}
         age, health = self._now() - self._began, container.health
+        if health is None and age < routed.listens_within:
+            self._shortest_pause = _LISTING_PAUSE
+            listeners = await asyncio.to_thread(tcp_listeners, container.state.pid)
+            return not all(listener.address.is_loopback for listener in listeners)
         is_checked = health is not None and not health.is_early
         # List them before connecting: a listener that appears in between would look
         # unreachable.

@@ -111,7 +111,7 @@ _NOT_LOGGED = (
 def describe(view: Tables, group: Group) -> Iterator[Description]:
     """Describe each user-visible change; `view` is the state before."""
     for change in group.changes:
-        if isinstance(after := change.object, _NOT_LOGGED):
+        if isinstance(after := change.object, _NOT_LOGGED) or _only_completes(view, after):
             continue
         match after:
             case Task() | ServiceVersion():
@@ -132,6 +132,14 @@ def describe(view: Tables, group: Group) -> Iterator[Description]:
                 action, detail = _action(change, view.find(after.id), group.reason)
                 kind, name = _subject(after)
                 yield Description(kind, action, name, detail)
+
+
+def _only_completes(view: Tables, after: StoredObject) -> bool:
+    """Whether a deploy only ends the service's update, which it has logged at its start."""
+    if not isinstance(after, Service) or not (status := after.update_status):
+        return False
+    before, is_completed = view.service(after.id), status.state is UpdateState.COMPLETED
+    return is_completed and before is not None and before.update_status not in (None, status)
 
 
 def _subject(

@@ -8,12 +8,12 @@ from msgspec import field
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.orchestrator.slots import comparable_template
 from manager.orchestration.orchestrator.update_rules import rolls_back
-from manager.serving import gets_requests
+from manager.serving import AT_ONCE, gets_requests
 from manager.sidecars import task_with_network
 from manager.view import View
 from shoal.model.assignment import RoutedPorts
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
-from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network
+from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network, protocol_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
 from shoal.model.ingress.routes import routes_of
@@ -23,6 +23,8 @@ from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 
+_SERVER_SECONDS, _WORKER_SECONDS = 30, 3
+"""How long to wait for a port of a task that publishes one, and of one that may open none."""
 _NO_PORT = (
     "its image exposes no port: specify the container port, as in app.example.com:8080 or"
     " in the label traefik.http.services.NAME.loadbalancer.server.port"
@@ -140,7 +142,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
         return None
     service = route_owner(view, service)
     if DOMAIN_LABEL not in service.spec.labels and proxy_service(view) is None:
-        return None
+        return _any_port(task)
     routes, ports = routes_of(service.spec), set()
     for backend in {router.backend for router in routes.routers}:
         options = routes.backends.get(backend)
@@ -148,7 +150,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
             spec, server = _as_started(service, task, backend, options.get("server", {}))
             ports.add(server.get("port") or default_port(_published(spec)) or IMAGE_PORT)
     if not ports:
-        return None
+        return _any_port(task)
     uses_host_network = is_on_host_network(task_with_network(view, task).spec)
     return RoutedPorts(
         ports=tuple(sorted(ports)),
@@ -156,6 +158,14 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
         in_update=task.service_id != service.id
         or (service.update is not None and not rolls_back(service)),
     )
+
+
+def _any_port(task: Task) -> RoutedPorts | None:
+    """If all tasks are replaced at once, none would answer until their programs listen."""
+    if task.reason != AT_ONCE:
+        return None
+    is_server = any(protocol_of(p) == "tcp" for p in endpoint_of(task.service_spec).ports)
+    return RoutedPorts(listens_within=_SERVER_SECONDS if is_server else _WORKER_SECONDS)
 
 
 def needs_exposed_ports(spec: ServiceSpec) -> bool:

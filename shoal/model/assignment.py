@@ -38,11 +38,13 @@ class RoutedPorts(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         ports: see also `shoal.model.ingress.port_readiness.IMAGE_PORT`.
         host_address: where to connect, if the task is on the host's network.
         in_update: an update waits for the task, and fails if the ports stay closed.
+        listens_within: without `ports` or a health check, the seconds to wait for any port.
     """
 
     ports: tuple[int, ...] = ()
     host_address: str = ""
     in_update: bool = False
+    listens_within: int = 0
 
 
 class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):

@@ -25,6 +25,7 @@ OTHERS = {
         "apps/plan/planner.py:service_change",
         "apps/plan/preview.py:preview",
         "apps/plan/risks.py:_without_volumes",
+        "apps/rollout/at_once.py:replaced_at_once",
         "apps/rollout/canary/gate.py:_begin",
         "apps/rollout/resuming.py:_before",
         "backup/apps/volume_plan.py:_with_services",

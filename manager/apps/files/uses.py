@@ -42,6 +42,7 @@ class Uses(Struct, frozen=True, kw_only=True):
         in_secrets: by the key of a secret, all those that its content is built from.
         in_labels: those in its labels, and in those of the objects that it uses.
         concealed: those that it names only in secrets and in the options of volume drivers.
+        deploy_keys: the keys of its section `deploy`, with or without variables.
     """
 
     environment: Mapping[str, Names] = field(default_factory=dict)
@@ -51,6 +52,7 @@ class Uses(Struct, frozen=True, kw_only=True):
     in_secrets: Mapping[str, Names] = field(default_factory=dict)
     in_labels: Names = frozenset()
     concealed: Names = frozenset()
+    deploy_keys: Names = frozenset()
 
     @property
     def names(self) -> Names:
@@ -172,6 +174,7 @@ class _Tracer(SettingsReader):
             in_secrets=in_secrets,
             in_labels=frozenset(in_labels),
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
+            deploy_keys=frozenset(service.get("deploy") or ()),
         )
 
 

@@ -105,13 +105,19 @@ class ObjectStep(msgspec.Struct, frozen=True):
 
 
 class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
-    """The planned action on one service; `before` is the service at planning time."""
+    """The planned action on one service.
+
+    Attributes:
+        before: the service at planning time.
+        is_at_once: its update replaces all tasks together. The rollout decides that.
+    """
 
     action: Action
     spec: ServiceSpec
     before: Service | None
     depends_on: tuple[Dependency, ...] = ()
     credentials: str = ""
+    is_at_once: bool = False
 
     @property
     def replaces_tasks(self) -> bool:

@@ -14,6 +14,7 @@ from manager.view import View, is_stopped
 from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase, RolloutCheck
@@ -27,6 +28,8 @@ def observed(view: View, history: History, now: datetime | None) -> History:
         if silent := _silent_services(view, version):
             history = with_unanswered(history, version, silent)
     services = {service.spec.name: service for service in view.services_of_app(history.app)}
+    for service in filter(was_rolled_back, services.values()):
+        history = _with_late_failure(view, history, service)
     health = {
         name: Health.PROVEN
         if is_same_spec(history.working(name), service.spec)
@@ -54,6 +57,19 @@ def observed(view: View, history: History, now: datetime | None) -> History:
                 state = inferred_state(view, history, version)
         history = history.with_version(replace(version, state=state), left)
     return history
+
+
+def _with_late_failure(view: View, history: History, service: Service) -> History:
+    """Fail a version that the updater has rolled back after its deploy had ended early."""
+    canary = view.keyed(Canary, service.id)
+    if canary is None or canary.phase is not CanaryPhase.PROMOTED:
+        return history
+    version = history.numbered(canary.app_version)
+    is_undone = service.spec_version == canary.spec_version + 2  # the update and its rollback
+    if not is_undone or version is None or version.state is not VersionState.DEPLOYED:
+        return history
+    failed = replace(version, state=VersionState.FAILED)
+    return with_unanswered(history.with_version(failed), failed, [service.spec.name])
 
 
 def _unpromoted(history: History, rollout: AppRollout | None) -> set[str]:

@@ -44,7 +44,7 @@ class AddressBudget:
         needed = self._extra_tasks(step)
         return self._updates < MAX_UPDATES and all(
             network not in self._reserved
-            or self._reserved[network] + needed <= self._free(network)
+            or self._reserved[network] + needed <= free_addresses(self._view, network)
             for network in _networks(step)
         )
 
@@ -67,14 +67,17 @@ class AddressBudget:
         desired = (
             readiness_of(self._view, step.before).desired if step.before is not None else 0
         )
-        return min(update_rule(step.spec).parallelism or desired, desired)
+        parallelism = 0 if step.is_at_once else update_rule(step.spec).parallelism
+        return min(parallelism or desired, desired)
 
-    def _free(self, identity: NetworkID) -> int:
-        network = self._view.network(identity)
-        if network is None or not network.allocated:
-            return 0
-        taken = len(self._view.network_use(identity).taken) // len(pools_by_family(network))
-        return ipv4_capacity(network) - taken
+
+def free_addresses(view: View, identity: NetworkID) -> int:
+    """Return for how many more tasks a network has IP addresses."""
+    network = view.network(identity)
+    if network is None or not network.allocated:
+        return 0
+    taken = len(view.network_use(identity).taken) // len(pools_by_family(network))
+    return ipv4_capacity(network) - taken
 
 
 def _is_rolling_update(step: ServiceStep) -> bool:

@@ -2,15 +2,19 @@
 
 import asyncio
 from collections.abc import Callable
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.records.git_deploys import is_from_git
+from manager.apps.records.history_store import read_history
+from manager.apps.records.source_history import SourceHistory
+from manager.apps.rollout.at_once import replaced_at_once
 from manager.apps.rollout.caller_rights import ACCOUNT_KINDS
 from manager.apps.rollout.canary.gate import StoredCanaryGate
+from manager.apps.rollout.early_end import earliest_end
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.results import result_of, stopped
@@ -64,6 +68,7 @@ class Driver:
         self._group: ServiceGroup | None = None
         self._enabled_ingress = False
         self._save_after = 0.0
+        self._early_end: datetime | None = None
 
     async def run(self) -> None:
         """Return once the rollout has ended, or is no longer this manager's."""
@@ -90,19 +95,42 @@ class Driver:
                 if self._writer.stored() is not None:
                     is_held = self._group is not None and self._group.is_held
                     await asyncio.sleep(POLL_SECONDS if is_held else REST_SECONDS)
-                    await wait_for_event(changed, _HELD_SECONDS if is_held else POLL_SECONDS)
+                    await wait_for_event(changed, _HELD_SECONDS if is_held else self._pause())
+
+    def _pause(self) -> float:
+        if self._early_end is None:
+            return POLL_SECONDS
+        return min(POLL_SECONDS, (self._early_end - self._clock.now()).total_seconds())
 
     async def _advance(self) -> None:
         # a partitioned manager must not decide the outcome
         await self._operations.barrier.wait()
         self._writer.check_current()
         group = self._group = self._group or self._resumed_group()
+        await self._end_early(group)
         await group.advance()
         if group.is_done:
             await self._finish(group)
         elif self._has_news() and (group.is_held or monotonic() >= self._save_after):
             await self._writer.save(self._with_progress)
             self._save_after = monotonic() + len(group.services) / _SAVED_PER_SECOND
+
+    async def _end_early(self, group: ServiceGroup) -> None:
+        """Complete the last updates together. While any other step is open, they can wait."""
+        view, self._early_end = self._memory, None
+        services, ends = list[Service](), list[datetime]()
+        for name in (name for name, one in group.services.items() if not one.progress.done):
+            service = view.service_named(name)
+            end = earliest_end(view, service) if service is not None else None
+            # Only a running rollout notes which values have failed.
+            if service is None or end is None or self._rollout.is_of_settings:
+                return
+            services.append(service)
+            ends.append(end)
+        self._early_end = max(ends, default=None)
+        if self._early_end is not None and self._early_end <= self._clock.now():
+            for service in services:
+                await self._writer.complete_early(service)
 
     def _has_news(self) -> bool:
         stored = self._writer.stored()
@@ -115,8 +143,15 @@ class Driver:
             self._operations, self._clock, self._ask_agent, rollout.app, rollout.uid
         )
         timeout = timedelta(seconds=rollout.timeout)
-        services = []
-        for step, state in resumed_steps(view, sealer, rollout, writer.version()):
+        resumed, services = list(resumed_steps(view, sealer, rollout, writer.version())), []
+        at_once = set[str]()
+        if rollout.is_rollback:
+            waiting = [step for step, state in resumed if state.phase is Phase.WAITING]
+            now, ids = self._clock.now(), self._operations.ids
+            sources = SourceHistory(view, sealer, read_history(view, rollout.app))
+            at_once = replaced_at_once(view, sources, waiting, now, ids)
+        for planned, state in resumed:
+            step = replace(planned, is_at_once=planned.spec.name in at_once)
             service = ServiceRollout(step, view, writer, self._clock, timeout)
             service.resume(state, gate, holds=rollout.services[step.spec.name].holds)
             services.append(service)

@@ -7,13 +7,14 @@ from manager.apps.plan.canary.live_changes import (
     is_undone_by_abort,
     with_dependencies,
 )
+from manager.apps.plan.planner import Action
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.member_turns import member_turns
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.specs.service_watch import Trouble
 from manager.orchestration.orchestrator.slots import compare_specs
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.common.clock import Clock
 from shoal.model.canary.records import NOT_PROMOTED
 from shoal.model.rollouts import Phase
@@ -46,6 +47,7 @@ class ServiceGroup:
         for name in needed:
             self.services[name].precedes_promotion = True
         self._deferred = deferred_services(steps, needed) if needed else set()
+        self._is_urgent = any(step.is_at_once for step in steps.values())
         self._turns = member_turns(view, clock, self.services)
 
     async def advance(self) -> None:
@@ -64,8 +66,7 @@ class ServiceGroup:
                 await service.advance(self.services, budget)
             elif self._awaits_promotion(name):
                 service.show("Waiting", "for the canary to be promoted")
-            # A renamed service must not open its volumes while the old service is running.
-            elif service.is_removal or not self._is_removing():
+            elif not self._awaits_removals(service):
                 await service.advance(self.services, budget)
         self._give_up_failed_hold()
         phases = [service.phase for service in services]
@@ -82,10 +83,14 @@ class ServiceGroup:
     def _awaits_promotion(self, name: str) -> bool:
         return name in self._deferred and any(held.awaits_canary for held in self._holding)
 
-    def _is_removing(self) -> bool:
-        return any(
-            service.is_removal and not (service.progress.done or self._awaits_promotion(name))
-            for name, service in self.services.items()
+    def _awaits_removals(self, service: ServiceRollout) -> bool:
+        """A renamed service must not open its volumes while the old service is running."""
+        step = service.step
+        kept = step.before if step.action is Action.KEEP and self._is_urgent else None
+        runs_already = kept is not None and not is_stopped(self._view, kept)
+        return not (service.is_removal or step.is_at_once or runs_already) and any(
+            other.is_removal and not (other.progress.done or self._awaits_promotion(name))
+            for name, other in self.services.items()
         )
 
     def _give_up_failed_hold(self) -> None:

@@ -14,6 +14,7 @@ from typing_extensions import override
 
 from manager.apps.plan.planner import Action, ServiceStep, service_change
 from manager.apps.rollout.arrivals import arriving
+from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.specs.health import was_rolled_back
@@ -27,6 +28,7 @@ from manager.control.services import ServiceUpdate, changed_service
 from manager.control.waking import waking
 from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.replicas import is_asleep
+from manager.serving import AT_ONCE
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -43,7 +45,7 @@ from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied
 from shoal.model.ids import ServiceID
-from shoal.model.objects import Service
+from shoal.model.objects import Service, UpdateStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
 
@@ -128,6 +130,11 @@ class ServiceWriter:
                 changed = service_change(
                     view, self.refreshed(step).spec, now, self._operations.ids
                 )
+            if changed and present and step.is_at_once and not is_stopped(view, present):
+                begun = UpdateStatus(
+                    state=UpdateState.UPDATING, started_at=now, message=AT_ONCE
+                )
+                changed = replace(changed, update_status=begun)
             change = self._with_credentials(step, present, changed or present)
             changes: tuple[Change, ...] = (change,) if change else ()
             if present is None and changed is not None:
@@ -219,6 +226,16 @@ class ServiceWriter:
 
         while not is_complete:
             await self.commit(decide)
+
+    async def complete_early(self, service: Service) -> None:
+        """Mark an update as completed, if its canary allows that by now."""
+
+        def decide() -> Change | None:
+            present = self._memory.service(service.id)
+            changed = present and completed_early(self._memory, present, self._clock.now())
+            return Update(changed) if changed else None
+
+        await self._write(decide)
 
     async def clear_rollback(self, step: ServiceStep) -> None:
         """Clear the rollback status of a service that already has the desired spec."""

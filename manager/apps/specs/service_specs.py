@@ -152,21 +152,22 @@ def with_update_defaults(
     order = UpdateOrder.START_FIRST if can_overlap(spec) else UpdateOrder.STOP_FIRST
     if is_member and not is_on(spec.labels, OVERLAP) and not _stays_start_first(spec, present):
         order = UpdateOrder.STOP_FIRST
-
-    def config(action: FailureAction) -> UpdateConfig:
-        return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
-
-    update = config(FailureAction.ROLLBACK)
+    update = default_update_config(order, FailureAction.ROLLBACK)
     if present is not None and restart_rule(spec).condition is not RestartCondition.ANY:
         # The updater treats every early exit as a failure, even that of a one-off command.
-        one_off = config(FailureAction.CONTINUE)
+        one_off = default_update_config(order, FailureAction.CONTINUE)
         is_new = present.spec.task_template != spec.task_template
         if present.spec.update_config == one_off or (
             is_new and readiness_of(view, present).completed
         ):
             update = one_off
-    rollback = spec.rollback_config or config(FailureAction.PAUSE)
+    rollback = spec.rollback_config or default_update_config(order, FailureAction.PAUSE)
     return replace(spec, update_config=update, rollback_config=rollback)
+
+
+def default_update_config(order: UpdateOrder, action: FailureAction) -> UpdateConfig:
+    """Return the config that `shoal deploy` stores for a service without one."""
+    return UpdateConfig(parallelism=1, order=order.value, failure_action=action.value)
 
 
 def _stays_start_first(spec: ServiceSpec, present: Service | None) -> bool:

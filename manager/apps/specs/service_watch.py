@@ -26,6 +26,7 @@ from manager.orchestration.orchestrator.slots import (
     stopping,
     unreachable,
 )
+from manager.orchestration.orchestrator.update_rules import is_completed_early
 from manager.orchestration.replication.nodes import copy_on, is_down
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_holds import HELD
@@ -135,6 +136,8 @@ class ServiceWatch:
 
     def _monitor(self, view: View, service: Service, now: datetime) -> timedelta:
         rule = update_rule(service.spec)
+        if is_completed_early(service):
+            return timedelta()
         if not one_shots.is_likely(view, service, now):
             return rule.monitor
         return max(rule.monitor, min(SETUP_WAIT, self._timeout or rule.deadline))

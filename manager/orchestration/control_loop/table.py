@@ -54,6 +54,7 @@ from manager.orchestration.orchestrator import (
     shutdowns,
     sidecar_pairs,
     stalled_starts,
+    standby,
     stopped_services,
     task_reaper,
 )
@@ -170,6 +171,9 @@ TABLE: tuple[Row, ...] = (
         service_rules.service_or_task_status,
         service_rules.all_services,
         stalled_starts.decide,
+    ),
+    Row(
+        "standby", service_rules.tasks_or_their_node, service_rules.all_services, standby.decide
     ),
     Row(
         "app rollbacks",

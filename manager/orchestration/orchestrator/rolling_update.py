@@ -39,8 +39,13 @@ from manager.orchestration.orchestrator.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
-from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of, starts_first
-from manager.serving import awaits_successor
+from manager.orchestration.orchestrator.update_rules import (
+    is_completed_early,
+    rolls_back,
+    rule_of,
+    starts_first,
+)
+from manager.serving import AT_ONCE, awaits_successor
 from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
@@ -75,7 +80,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if not outdated and not still_watched and not _is_in_progress(service):
             return NOTHING
         service = _begin(service, still_watched, len(outdated), now)
-    elif not _is_in_progress(service):
+    elif not (_is_in_progress(service) or is_completed_early(service)):
         return NOTHING
     return _Step(TaskMaker(view, service, now, ids), outdated).take(view.service(service.id))
 
@@ -205,6 +210,7 @@ class _Step:
         self._status: UpdateStatus = make.service.update_status
         self._rollback = rolls_back(self._service)
         self._rule = rule_of(self._service)
+        self._is_at_once = self._status.message == AT_ONCE
         self._now = make.now
 
     def take(self, stored: Service | None) -> Decision:
@@ -338,7 +344,7 @@ class _Step:
         )
         room = (
             len(self._outdated_slots)
-            if not self._rule.parallelism
+            if self._is_at_once or not self._rule.parallelism
             else self._rule.parallelism - busy
         )
         ranked = sorted(
@@ -369,7 +375,8 @@ class _Step:
             if task is not kept
         ]
         if kept is not None:
-            created = self._make.create(slot_key, kept, start_first=True, reason="update")
+            reason = AT_ONCE if self._is_at_once else "update"
+            created = self._make.create(slot_key, kept, start_first=True, reason=reason)
         else:
             alive = [task for task in wanted if not task.ended]
             before = (

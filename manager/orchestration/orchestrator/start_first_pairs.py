@@ -20,6 +20,7 @@ from manager.orchestration.orchestrator.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.orchestrator.update_rules import starts_first
+from manager.serving import AT_ONCE, stands_by
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -35,6 +36,12 @@ def can_stay(make: TaskMaker, task: Task) -> bool:
     return not make.is_outdated(task) and why_it_must_leave(make.view, task) is None
 
 
+def has_standby(make: TaskMaker, task: Task) -> bool:
+    """Whether the task runs, and `standby` decides when the one that it replaces stops."""
+    is_of_rollback = task.reason == AT_ONCE and task.wanted
+    return is_of_rollback and is_running(make, task) and not make.is_outdated(task)
+
+
 def tasks_to_stop(make: TaskMaker, tasks: Sequence[Task]) -> Mapping[TaskID, str]:
     """Return the slot's surplus live tasks, each with the reason to stop it."""
     living = [task for task in tasks if task.wanted and not task.ended]
@@ -42,11 +49,13 @@ def tasks_to_stop(make: TaskMaker, tasks: Sequence[Task]) -> Mapping[TaskID, str
         return {}
     running = _running_task(make, living)
     next_task = _next_task(make, living, running)
+    standby = running.replaces if running and has_standby(make, running) else None
     return {
         task.id: _stop_reason(make, task, running or next_task)
         for task in living
         if task is not running
         and task is not next_task
+        and not (is_running(make, task) and task.id == standby)
         and not (is_running(make, task) and is_kept_for_sidecars(make.view, task))
         and not (is_running(make, task) and is_kept_for_owner(make.view, task))
     }
@@ -59,6 +68,7 @@ def _running_task(make: TaskMaker, living: Sequence[Task]) -> Task | None:
         key=lambda task: (
             make.is_outdated(task),
             not can_stay(make, task),
+            stands_by(task),
             creation_order(task),
         ),
         default=None,

@@ -6,15 +6,17 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
+from ipaddress import IPv4Address
 from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
+from agent.engine import port_wait
 from agent.engine.container import Container
 from agent.engine.health.health_check import Health
 from agent.engine.port_wait import PortWait
-from agent.network.listening_sockets import listens_only_locally
+from agent.network.listening_sockets import Listener, listens_only_locally
 from shoal.model.assignment import RoutedPorts
 from shoal.model.ingress.port_readiness import IMAGE_PORT, ClosedPort, closed_port_of
 
@@ -115,6 +117,20 @@ async def test_route_without_port_waits_for_exposed_port(start: Start) -> None:
     start.exposed = ["53/udp", f"{server.getsockname()[1]}/tcp"]
     assert not await start.is_over(0)
     server.listen()
+    assert await start.is_over(0)
+
+
+async def test_wait_for_any_port_ends_with_a_listener_a_check_or_its_limit(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    listeners = [Listener(IPv4Address("127.0.0.1"), 80)]
+    monkeypatch.setattr(port_wait, "tcp_listeners", lambda _: listeners)
+    start.routed = RoutedPorts(listens_within=3)
+    assert [await start.is_over(age) for age in (0, 2.9, 3)] == [False, False, True]
+    start.health = Health(status="healthy", is_early=True)
+    assert await start.is_over(0)
+    start.health = None
+    listeners.append(Listener(IPv4Address(0), 81))
     assert await start.is_over(0)
 
 

@@ -128,6 +128,8 @@ class _CanaryRun:
             await self._roll_back(self._ended(canary, trouble), trouble.task)
         else:
             await self._judge(canary, service, candidate, traffic)
+            if self._notes.rounds and not self._probes:  # the judge counts from their answers
+                return _STARTING_SECONDS
         return _JUDGING_SECONDS
 
     def _task_without_room(self, canary: Canary, candidate: Service) -> Task | None:

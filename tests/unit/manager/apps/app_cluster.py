@@ -10,7 +10,7 @@ runs.
 
 import asyncio
 import hashlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
 import pytest
@@ -115,6 +115,10 @@ class AppCluster:
     async def rollback(self, version: int = 0, **options: Any) -> Verdict:
         request = RollbackRequest(version=version, **options)
         return await self.roll_out(await self._deployer.version(APP, request), 0)
+
+    def start(self, command: Coroutine[Any, Any, Verdict]) -> asyncio.Task[Verdict]:
+        """Run a command beside the test."""
+        return self._agents.create_task(command)
 
     async def scale(self, request: ScaleRequest) -> Verdict:
         self.events = events = []

@@ -97,7 +97,7 @@ async def test_deploy_without_traffic_is_not_judged_and_hardly_slower(cluster: C
     assert not cluster.writes
     (canary,) = (await shop.deploy(project(web=web("third")))).canaries
     assert (canary.phase, canary.is_judged) == ("promoted", False)
-    assert monotonic() - began <= plain + 10
+    assert monotonic() - began <= plain + 2.5  # a task takes 1 s to start
 
 
 @with_canaries

@@ -112,7 +112,14 @@ def test_task_wakes_its_service_only_on_relevant_changes() -> None:
     dead = Event(before=make_task(), after=make_task(state=S.FAILED))
     keys = woken(dead, service)
     modes = {"replicated", "global", "jobs", "timetable"}
-    assert modes | {"app rollbacks", "update", "start", "rebalance", "reaper"} == set(keys)
+    assert modes | {
+        "standby",
+        "app rollbacks",
+        "update",
+        "start",
+        "rebalance",
+        "reaper",
+    } == set(keys)
     quiet = Event(before=make_task(state=S.ASSIGNED), after=make_task(state=S.STARTING))
     assert woken(quiet, service) == {}
 

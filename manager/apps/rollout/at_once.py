@@ -1,0 +1,114 @@
+"""Chooses the services of a rollback whose tasks are all replaced at once. Pure."""
+
+from collections import Counter
+from collections.abc import Sequence
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.records.source_history import SourceHistory
+from manager.apps.rollout.address_budget import free_addresses
+from manager.apps.specs.service_specs import can_overlap, default_update_config
+from manager.member_groups import groups_of_app
+from manager.orchestration.allocator.network_growth import RESERVED
+from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.slots import slot_key_of
+from manager.orchestration.scheduler.schedule import ASSIGNED_MESSAGE, SchedulingPass
+from manager.sidecars import shares_namespaces
+from manager.view import View, adopted_volumes
+from shoal.model.apps.member_groups import certain_members
+from shoal.model.defaults import is_job, mounts_in
+from shoal.model.formats.addresses import network_of
+from shoal.model.ids import IdSource, NetworkID, NodeID
+from shoal.model.objects import Service, Task
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import FailureAction, UpdateOrder
+
+_ORDER_KEYS = ("update_config", "rollback_config")
+
+
+def replaced_at_once(
+    view: View,
+    sources: SourceHistory,
+    steps: Sequence[ServiceStep],
+    now: datetime,
+    ids: IdSource,
+) -> set[str]:
+    """Return the services that keep no order, and whose new tasks all fit beside the old."""
+    from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
+
+    app, specs, finder = sources.history.app, sources.history.live, UseFinder()
+
+    def names_order(spec: ServiceSpec) -> bool:
+        """Only the files tell a user's settings from the same defaults."""
+        written = (source := sources.of(spec)).project.written
+        texts = written.texts.values() if written else ()
+        may_name = any(key in text for text in texts for key in _ORDER_KEYS)
+        return may_name and not finder.of(source, spec).deploy_keys.isdisjoint(_ORDER_KEYS)
+
+    members = {name for g in groups_of_app(view, app) for name in certain_members(g, specs)}
+    room, unordered = _Room(view, now), dict[str, list[Task]]()
+    for step in steps:
+        if step.action is not Action.UPDATE or not step.before or not step.replaces_tasks:
+            continue
+        make = TaskMaker(view, replace(step.before, spec=step.spec), now, ids)
+        old = (task for task in view.tasks_of_service(step.before.id) if task.wanted)
+        created = (make.create(key).object for key in sorted(set(map(slot_key_of, old))))
+        tasks = [task for task in created if isinstance(task, Task)]
+        is_ordered = step.spec.name in members or _needs_order(view, step.before, step.spec)
+        if is_ordered or names_order(step.before.spec) or names_order(step.spec):
+            room.take(tasks[:1])  # its rolling update goes on meanwhile
+        elif tasks:
+            unordered[step.spec.name] = tasks
+    return {name for name, tasks in unordered.items() if room.take(tasks)}
+
+
+def _needs_order(view: View, service: Service, earlier: ServiceSpec) -> bool:
+    """Whether a release lacks the start-first default of `shoal deploy`, or shares data."""
+    default = tuple(
+        default_update_config(UpdateOrder.START_FIRST, action)
+        for action in (FailureAction.ROLLBACK, FailureAction.PAUSE)
+    )
+    return bool(adopted_volumes(view, service)) or not all(
+        (spec.update_config, spec.rollback_config) == default
+        and can_overlap(spec)
+        and all(mount.read_only or not mount.source for mount in mounts_in(spec))
+        and not (is_job(spec) or shares_namespaces(view, spec))
+        for spec in (service.spec, earlier)
+    )
+
+
+class _Room:
+    """The resources and IP addresses that are left for new tasks."""
+
+    def __init__(self, view: View, now: datetime) -> None:
+        self._view = view
+        self._scheduling = SchedulingPass(view, now)
+        self._on_network = Counter[NetworkID]()
+        self._on_node = Counter[NodeID]()
+
+    def take(self, tasks: Sequence[Task]) -> bool:
+        """Reserve room for the tasks of one service; return whether all of them fit."""
+        if not tasks:
+            return True
+        networks = [NetworkID(attachment.target) for attachment in tasks[0].spec.networks]
+        self._on_network.update(dict.fromkeys(networks, len(tasks)))
+        nodes = [
+            change.object.node_id
+            for group in self._scheduling.schedule(tasks)
+            if group.reason == ASSIGNED_MESSAGE
+            for change in group.changes[:1]
+            if isinstance(change.object, Task) and change.object.node_id
+        ]
+        self._on_node.update(nodes)
+        return (
+            len(nodes) == len(tasks)
+            and all(self._on_network[n] <= free_addresses(self._view, n) for n in networks)
+            and all(map(self._has_addresses, set(nodes)))
+        )
+
+    def _has_addresses(self, identity: NodeID) -> bool:
+        node = self._view.node(identity)
+        size = network_of(node.subnet).num_addresses if node and node.subnet else 0
+        return self._view.totals(identity).tasks + self._on_node[identity] <= size - RESERVED

@@ -1,0 +1,176 @@
+"""A rollback replaces all tasks at once where nothing calls for an order."""
+
+import asyncio
+import json
+
+import pytest
+
+from manager.ingress.backends import routed_ports
+from manager.serving import gets_requests
+from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.objects import Task
+from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
+from tests.unit.manager.apps.test_node_faults import CRASH, image, running, site
+
+THREE = {"deploy": {"replicas": 3}}
+DATA = [{"type": "volume", "source": "data", "target": "/data"}]
+SAME_AS_DEFAULT = {"parallelism": 1, "order": "start-first", "failure_action": "rollback"}
+
+
+class Moments:
+    """Records the images of the tasks that start and that serve, after each change."""
+
+    def __init__(self, shop: AppCluster, name: str = "web") -> None:
+        self._shop, self._service = shop, shop.service(name).id
+        self.most_starting = 0
+        self.serving: list[list[str]] = []
+        shop.memory.listen(self._note)
+
+    def _note(self, _events) -> None:
+        view = self._shop.memory
+        tasks = [t for t in view.tasks_of_service(self._service) if t.wanted and not t.ended]
+        starting = sum(task.status.state.api_name != "running" for task in tasks)
+        self.most_starting = max(self.most_starting, starting)
+        self.serving.append(sorted(image(task) for task in tasks if gets_requests(view, task)))
+
+
+async def released(shop: AppCluster, *documents) -> Moments:
+    for document in documents:
+        written = WrittenProject(merged=("c.yaml",), texts={"c.yaml": json.dumps(document)})
+        assert (await shop.deploy(document, written=written)).succeeded
+    return Moments(shop)
+
+
+@simulated
+async def test_rollback_starts_all_replicas_and_the_next_deploy_rolls(shop: AppCluster):
+    seen = await released(shop, site("good"), site("bad"))
+    assert (await shop.rollback()).succeeded
+    assert seen.most_starting == 3
+    assert min(map(len, seen.serving)) == 3
+    before = shop.running("web")
+    assert (await shop.deploy(site("good"))).summary.startswith("No changes")
+    assert running(shop) == ["good"] * 3
+    assert shop.running("web") <= before
+    seen = Moments(shop)
+    await shop.deploy(site("next"))
+    assert seen.most_starting == 1
+
+
+@simulated
+async def test_old_tasks_stand_by_without_requests(shop: AppCluster):
+    seen = await released(shop, site("good"), site("bad"))
+    rollback = shop.start(shop.rollback())
+    await asyncio.sleep(2)
+    assert seen.serving[-1] == ["good"] * 3
+    assert running(shop) == ["bad"] * 3 + ["good"] * 3
+    await rollback
+
+
+@pytest.mark.parametrize("seconds", [0, 1.1, 4])
+def test_release_that_no_longer_lasts_leaves_the_running_tasks(seconds: float):
+    async def test(shop: AppCluster):
+        seen = await released(shop, site("old"), site("new"))
+        before = shop.running("web")
+        if not seconds:
+            shop.start_fault = lambda task: CRASH if image(task) == "old" else None
+        rollback = shop.start(shop.rollback())
+        await asyncio.sleep(seconds + 0.1)
+        for task in shop.running("web") - before:
+            await shop.report(shop.memory.task(task), CRASH)
+        assert not (await rollback).succeeded
+        await asyncio.sleep(60)
+        assert (shop.running("web"), seen.serving[-1]) == (before, ["new"] * 3)
+
+    simulated(test)()
+
+
+@simulated
+async def test_deploy_during_the_standby_keeps_the_restored_tasks(shop: AppCluster):
+    seen = await released(shop, site("good"), site("bad"))
+    rollback = shop.start(shop.rollback())
+    await asyncio.sleep(2)
+    seen.serving.clear()
+    assert (await shop.deploy(site("slow"))).succeeded
+    assert not any("bad" in serving for serving in seen.serving)
+    await rollback
+
+
+@pytest.mark.parametrize(
+    "settings",
+    [
+        {"deploy": {"replicas": 3, "update_config": SAME_AS_DEFAULT}},
+        {"deploy": {"replicas": 3, "rollback_config": {"order": "start-first"}}},
+        {"deploy": {"replicas": 3, "placement": {"max_replicas_per_node": 3}}},
+        THREE | {"volumes": DATA},
+        THREE | {"volumes": DATA, "x-shoal-overlap": True},
+    ],
+)
+@pytest.mark.parametrize("release", ["good", "bad"])
+def test_service_with_an_order_keeps_it(settings, release: str):
+    def document(name: str):
+        web = {"image": name} | (settings if name == release else THREE)
+        return project(web=web) | {"volumes": {"data": {}}}
+
+    async def test(shop: AppCluster):
+        seen = await released(shop, document("good"), document("bad"))
+        assert (await shop.rollback()).succeeded
+        assert seen.most_starting == 1
+
+    simulated(test)()
+
+
+@pytest.mark.parametrize(("fitting", "most_starting"), [(6, 3), (5, 1)])
+def test_rollback_without_room_for_all_replicas_rolls(fitting: int, most_starting: int):
+    async def test(shop: AppCluster):
+        node = next(iter(shop.memory.nodes()))
+        memory = node.description.resources.memory_bytes // fitting
+        deploy = {
+            "resources": {"reservations": {"memory": str(memory)}},
+            "placement": {"constraints": [f"node.id=={node.id}"]},
+        }
+        seen = await released(shop, site("good", **deploy), site("bad", **deploy))
+        assert (await shop.rollback()).succeeded
+        assert (seen.most_starting, min(map(len, seen.serving))) == (most_starting, 3)
+
+    simulated(test)()
+
+
+@simulated
+async def test_rollback_without_addresses_for_all_replicas_rolls(shop: AppCluster):
+    small = {"networks": {"default": {"ipam": {"config": [{"subnet": "10.99.0.0/28"}]}}}}
+    seen = await released(shop, *(site(name, replicas=8) | small for name in ("good", "bad")))
+    assert (await shop.rollback()).succeeded
+    assert seen.most_starting == 1
+
+
+@simulated
+async def test_rollback_waits_for_dependencies_but_not_for_removals(shop: AppCluster):
+    def document(name: str, **more):
+        api, web = after(name, "db"), after(name, "api") | THREE
+        return project(db="db", api=api, web=web, **more)
+
+    seen = await released(shop, document("good"), document("bad", extra="draining"))
+    rollback = shop.start(shop.rollback())
+    await asyncio.sleep(0.9)
+    assert (shop.images()["api"], shop.images()["web"]) == ("good", "bad")
+    await asyncio.sleep(2)
+    assert seen.serving[-1] == ["good"] * 3
+    assert (await rollback).succeeded
+
+
+@simulated
+async def test_only_tasks_of_such_a_rollback_wait_for_any_port(shop: AppCluster):
+    waits = set()
+
+    def note(events):
+        for task in (event.after for event in events if isinstance(event.after, Task)):
+            if ports := routed_ports(shop.memory, task):
+                waits.add(ports.listens_within)
+
+    shop.memory.listen(note)
+    for name in ("good", "bad"):
+        published = {"image": name, "ports": [{"target": 80, "published": "8080"}]}
+        await shop.deploy(project(web=published, worker=name))
+    assert not waits
+    await shop.rollback()
+    assert waits == {3, 30}
