@@ -5,6 +5,7 @@ slow       the new version takes 250 ms instead of 50 ms
 harmless   a harmless version with a crawler on a broken URL, a cold start, and an outage
 simulated  how often the judge rolls back harmless versions, in --runs simulations of each case
 quiet      a deploy without traffic, compared with --no-canary
+rollback   `shoal rollback` of 3 and of 10 replicas, until all requests get the earlier release
 scale      the requests triple; writes to the store under steady load
 cpu        the same with a target for CPU
 wake       one request, and 200 at once, to an app that is asleep
@@ -165,7 +166,36 @@ async def _quiet(site: Site) -> Result:
         "without_canary_s": seconds[0],
         "with_canary_s": seconds[1],
         "message": site.canary()["Message"],
-        "met": seconds[1] - seconds[0] <= 10,
+        "met": seconds[1] - seconds[0] <= 2,
+    }
+
+
+async def _rollback(site: Site) -> Result:
+    sizes = {f"{count}_replicas": await _rolled_back(site, count) for count in (3, 10)}
+    return sizes | {"met": all(size["met"] for size in sizes.values())}
+
+
+async def _rolled_back(site: Site, replicas: int) -> Result:
+    """Replicas that share a core start more slowly than one alone, so both times are given."""
+    settings, visitor = {"deploy": {"replicas": replicas}}, Visitor(site, _RATE)
+    await site.create(settings)
+    await site.create(settings)
+    async with visitor.visiting():
+        await asyncio.sleep(1)
+        began = time.monotonic()
+        await site.hosts[0].checked_shoal("rollback", site.name)
+        command = time.monotonic() - began
+    _, alone, bad = min(visitor.answers)
+    own = max((start for _, start, number in visitor.answers if number != bad), default=0.0)
+    seconds = max(at for at, _, number in visitor.answers if number == bad) + 1 / _RATE - began
+    return {
+        "until_all_requests_s": round(seconds, 2),
+        "program_start_s": own,
+        "program_start_alone_s": alone,
+        "beyond_program_start_s": round(seconds - own, 2),
+        "command_s": round(command, 1),
+        "failures": dict(visitor.failures),
+        "met": seconds <= own + 1 and not visitor.failures,
     }
 
 
@@ -210,17 +240,17 @@ async def _wake(site: Site) -> Result:
     await site.create(
         {"x-shoal-scale": {"min": 0, "max": 1, "idle": "5s"}, "healthcheck": check}
     )
-    visitor, seconds, answers = Visitor(site, 0), [], []
+    visitor, seconds = Visitor(site, 0), []
     for count in (1, 200):
         await site.until(
             lambda web: web["Scaling"]["Asleep"] and not site.running_tasks(), "it sleeps"
         )
         began = time.monotonic()
         async with asyncio.TaskGroup() as group:
-            requests = [group.create_task(visitor.request()) for _ in range(count)]
-        answers += [request.result() for request in requests]
+            for _ in range(count):
+                group.create_task(visitor.request())
         seconds.append(round(time.monotonic() - began, 2))
-    own = float(answers[0][1]) if answers[0][0] == 200 else 0.0
+    own = visitor.answers[0][1] if visitor.answers else 0.0
     return {
         "program_start_s": own,
         "first_response_s": seconds[0],
@@ -235,7 +265,8 @@ _PARTS: dict[str, tuple[Callable[[Site], Awaitable[Result]], str]] = {
     "errors": (_errors, "exit 1 within 10 s; at most 25 failures, no GET; at most 10 writes"),
     "slow": (_slow, "exit 1 within 30 s; at most 10 writes"),
     "harmless": (_harmless, "exit 0; at most 10 writes"),
-    "quiet": (_quiet, "at most 10 s longer"),
+    "quiet": (_quiet, "at most 2 s longer"),
+    "rollback": (_rollback, "the program's start plus 1 s; no failure"),
     "scale": (_scale, _SCALING),
     "cpu": (_cpu, _SCALING),
     "wake": (_wake, "the program's start plus 1 s; no failure"),

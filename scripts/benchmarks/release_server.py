@@ -24,7 +24,8 @@ async def page(request: web.Request) -> web.Response:
     await asyncio.sleep(SECONDS)
     is_bad = number <= COLD_REQUESTS or (FAIL_EVERY and number % FAIL_EVERY == 0)
     failed = is_bad or request.path in ("/broken", "/outage")
-    return web.Response(status=500 if failed else 200, text=start_seconds)
+    text = f"{start_seconds} {os.environ['VERSION']}"
+    return web.Response(status=500 if failed else 200, text=text)
 
 
 def age() -> float:

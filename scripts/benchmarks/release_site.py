@@ -26,6 +26,8 @@ class Visitor:
     Attributes:
         rate: requests a second, whether or not earlier ones were answered.
         failures: by method and status.
+        answers: when each successful request began, the seconds that its program took to start,
+            and the number of its deploy.
     """
 
     def __init__(self, site: "Site", rate: float, path: str = "/") -> None:
@@ -34,10 +36,11 @@ class Visitor:
         self.methods: tuple[str, ...] = ("GET",)
         self.sent = 0
         self.failures = Counter[str]()
+        self.answers: list[tuple[float, float, int]] = []
 
     async def request(self) -> tuple[int, str]:
         """Return the status and the body, or 0 and the error."""
-        site, number = self._site, self.sent
+        site, number, began = self._site, self.sent, time.monotonic()
         self.sent += 1
         method, host = (
             self.methods[number % len(self.methods)],
@@ -57,6 +60,8 @@ class Visitor:
             status, text = 0, failure_reason(error)
         if status != 200:
             self.failures[f"{method} {status or text}"] += 1
+        else:
+            self.answers.append((began, float(text.split()[0]), int(text.split()[1])))
         return status, text
 
     @contextlib.asynccontextmanager
@@ -89,9 +94,9 @@ class Site:
         self._deploys = 0
 
     async def create(self, settings: dict[str, Any], **variables: object) -> None:
-        """Deploy the first version with these Compose keys, and wait until it answers."""
+        """Deploy a version with these Compose keys and no canary; wait until it answers."""
         self._settings = settings
-        status, output = await self.deploy(**variables)
+        status, output = await self.deploy("--no-canary", **variables)
         if status:
             raise SystemExit(f"shoal deploy: {output}")
         visitor = Visitor(self, 0)
