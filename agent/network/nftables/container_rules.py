@@ -10,6 +10,7 @@ import socket
 import struct
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
 
 import msgspec
 import structlog
@@ -35,6 +36,8 @@ from agent.network.nftables.source_rules import Sources
 from agent.network.nftables.vip_rules import Family, PickChain
 
 _log = structlog.get_logger(__name__)
+_shared_requests = lru_cache(maxsize=2)(vip_rules.change_requests)
+"""A network's containers make the same change, in one half of the backends or the other."""
 
 
 class _Table(msgspec.Struct):
@@ -98,7 +101,7 @@ class ContainerRules:
         self._table = None  # unknown if this fails
         try:
             self._transact(vip_rules.pick_chain_requests(new_picks))
-            self._transact(vip_rules.change_requests(todo))
+            self._transact(_shared_requests(todo))
         except OSError as error:
             if error.errno != errno.ERESTART:
                 raise

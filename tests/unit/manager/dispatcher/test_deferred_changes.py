@@ -17,7 +17,13 @@ from manager.store.codec import encode
 from manager.store.keys import status_key
 from manager.store.kv import Put
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.objects import ContainerStatus, Endpoint, NetworkAttachment, TaskStatus
+from shoal.model.objects import (
+    ContainerStatus,
+    Endpoint,
+    NetworkAttachment,
+    TaskStatus,
+    UpdateProgress,
+)
 from shoal.model.spec.service import PortConfig
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import TaskState
@@ -141,6 +147,22 @@ async def test_agent_that_reports_nothing_gets_deferred_changes_within_the_limit
             await asyncio.sleep(AT_ONCE)
         await asyncio.sleep(QUIET_SECONDS)
         assert backends(client) == set(TASKS[:2])
+
+
+async def test_task_that_an_update_has_started_goes_out_with_the_next_stop() -> None:
+    async with world(7, 1) as made:
+        client = await cluster(made)
+        await report(made, TaskState.RUNNING, *TASKS[:-1])
+        web = made.memory.service(made.found(TASKS[0]).service_id)
+        await made.commit(replace(web, update=UpdateProgress(spec_version=1)), new=False)
+        await report(made, TaskState.STARTING, TASKS[-1])
+        await asyncio.sleep(AT_ONCE)
+        before = len(client.stamps)
+        await report(made, TaskState.RUNNING, TASKS[-1])
+        await asyncio.sleep(AT_ONCE)
+        await made.desire(TASKS[0], TaskState.SHUTDOWN)
+        await asyncio.sleep(AT_ONCE)
+        assert (backends(client), len(client.stamps) - before) == (set(TASKS[1:]), 1)
 
 
 def sending_times(nodes: int, changes: list[float]) -> list[float]:
