@@ -180,6 +180,7 @@ def _add_scale_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--nodes", nargs="+", type=size, default=[100, 1000])
     parser.add_argument("--heartbeat", type=partial(_number_in, range(1, 61)), default=5)
     parser.add_argument("--idle-seconds", type=partial(_number_in, range(1, 601)), default=10)
+    parser.add_argument("--until", choices=scale.STEPS, default=scale.STEPS[-1])
 
 
 def _add_volume_flags(parser: argparse.ArgumentParser) -> None:
@@ -308,7 +309,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "reboot": lambda arguments: reboot.reboot(arguments.parts, has_mesh=arguments.mesh),
     "volume": lambda arguments: volume.volume(arguments.parts, arguments.rounds),
     "scale": lambda arguments: scale.scale(
-        arguments.nodes, arguments.heartbeat, arguments.idle_seconds
+        arguments.nodes, arguments.heartbeat, arguments.idle_seconds, arguments.until
     ),
     "stalls": lambda arguments: stalls.stalls(arguments.parts),
     "store": lambda arguments: store.store(arguments.configs, arguments.rounds),

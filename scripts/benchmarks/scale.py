@@ -22,6 +22,10 @@ from scripts.benchmarks.memory import resident_mb
 from scripts.benchmarks.processor_time import processor_seconds
 from scripts.benchmarks.simulated_agents import SUBNET, Counts
 
+STEPS = (
+    *("join", "connect", "start_tasks", "idle", "memory_mb"),
+    *("update", "join_one_more", "failover"),
+)
 TASKS_PER_NODE = 10
 REPLICAS = 1000
 """The size of each service, and so of the update."""
@@ -34,9 +38,12 @@ QUIET_SECONDS = 4.0
 """Sessions are balanced when none has moved for this long."""
 
 
-def scale(sizes: Sequence[int], heartbeat: int, idle_seconds: float) -> dict[str, Any]:
-    """Return the figures of each size, and how they grow."""
-    results = {nodes: _measure(nodes, heartbeat, idle_seconds) for nodes in sorted(sizes)}
+def scale(
+    sizes: Sequence[int], heartbeat: int, idle_seconds: float, until: str
+) -> dict[str, Any]:
+    """Return the figures of each size up to the step `until`, and how they grow."""
+    names = STEPS[: STEPS.index(until) + 1]
+    results = {size: _measure(size, heartbeat, idle_seconds, names) for size in sorted(sizes)}
     small, large = results[min(sizes)], results[max(sizes)]
     growth = {
         step: {
@@ -51,7 +58,9 @@ def scale(sizes: Sequence[int], heartbeat: int, idle_seconds: float) -> dict[str
     }
 
 
-def _measure(nodes: int, heartbeat: int, idle_seconds: float) -> dict[str, dict[str, float]]:
+def _measure(
+    nodes: int, heartbeat: int, idle_seconds: float, names: Sequence[str]
+) -> dict[str, dict[str, float]]:
     with sandbox(3, 1) as hosts, ExitStack() as processes:
         cluster = _Cluster(hosts, processes)
         cluster.set_heartbeat(heartbeat)
@@ -66,8 +75,8 @@ def _measure(nodes: int, heartbeat: int, idle_seconds: float) -> dict[str, dict[
             "failover": cluster.failover,
         }
         results = {}
-        for name, step in steps.items():
-            results[name] = step()
+        for name in names:
+            results[name] = steps[name]()
             print(f"{nodes} nodes, {name}: {results[name]}", file=sys.stderr)
         return results
 
@@ -99,8 +108,11 @@ class _Cluster:
         return figures
 
     def connect(self) -> dict[str, float]:
-        """Start the agents in batches: their side of the handshakes needs this machine too."""
-        started = 0
+        """Measure until every agent knows all nodes.
+
+        The agents start in batches: their side of the handshakes needs this machine too.
+        """
+        started, peers = 0, self._nodes + len(self._managers) - 1
 
         def are_connected(counts: Counts) -> bool:
             return sum(counts.connected.values()) == started
@@ -111,6 +123,7 @@ class _Cluster:
                     started += (batch := min(AGENTS_AT_ONCE, count - first))
                     _ask(process, batch)
                     self._wait_until(are_connected, f"{started} agents are connected")
+            self._wait_until(lambda counts: counts.fewest_peers >= peers, "all know each other")
         figures["attempts"] = self._counts().attempts
         self._settle()
         return figures
