@@ -10,6 +10,7 @@ import types
 from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from functools import cache
+from operator import attrgetter
 from typing import Any, TypeVar, Union, get_args, get_origin
 
 import msgspec
@@ -132,6 +133,8 @@ def _reader(name: str, annotation: Any) -> Read:
             return convert(getattr(message, source)) if message.HasField(source) else _UNSET
 
         return read_present
+    if convert is _same:
+        return attrgetter(source)
     return lambda message: convert(getattr(message, source))
 
 
@@ -139,7 +142,9 @@ def _repeated_reader(source: str, inner: Any) -> Read:
     if get_origin(inner) is tuple:
         return lambda message: tuple(tuple(item.values) for item in getattr(message, source))
     convert = _scalar_reader(getattr(inner, "__supertype__", inner))
-    return lambda message: tuple([convert(item) for item in getattr(message, source)])
+    return lambda message: (
+        tuple(map(convert, items)) if (items := getattr(message, source)) else ()
+    )
 
 
 def _scalar_reader(kind: Any) -> Callable[[Any], Any]:
@@ -152,7 +157,11 @@ def _scalar_reader(kind: Any) -> Callable[[Any], Any]:
     if issubclass(kind, enum.StrEnum):  # a newer version's value stays text
         members = {member.value: member for member in kind}
         return lambda item: members.get(item, item)
-    return lambda item: item
+    return _same
+
+
+def _same(item: Any) -> Any:
+    return item
 
 
 def _instant(stamp: Timestamp) -> datetime:
