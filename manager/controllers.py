@@ -29,16 +29,17 @@ from manager.membership.autolock import follow_autolock
 from manager.membership.demotion import Demotions
 from manager.membership.node_copies import NodeCopies
 from manager.membership.own_certificates import OwnCertificates
-from manager.membership.restart_grace import RestartGrace
+from manager.membership.restart_grace import RestartGrace, needs_probe
 from manager.membership.upgrade.restart_lock import RebootTurn
 from manager.membership.upgrade.snapshot_interval import SnapshotInterval
 from manager.membership.upgrade.store_format import follow_format
 from manager.mesh import reachability
-from manager.mesh.expiry import MemberExpiry
+from manager.mesh.expiry import MemberExpiry, affects_expiry
 from manager.monitoring.alerts.delivery import deliver
 from manager.monitoring.alerts.notifier import LeaderAlerts, LeaderlessAlerts, StartupAlerts
 from manager.monitoring.startup_problems import startup_problems
 from manager.plugins.distribution import PluginDistribution
+from manager.plugins.plan import affects_plugins
 from manager.store import maintenance, raft_log
 from manager.store.encryption import Sealer
 from manager.view import View, has_mesh
@@ -160,6 +161,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.LEADER,
         lambda m, c: RestartGrace(m.memory, c.commit, m.clock, m.env.is_host_up).reconcile,
         woken_by=(Node,),
+        only_if=needs_probe,
         retry=_every(0.1),  # other nodes' grace periods are running out
     ),
     Controller("node copies", Scope.LEADER, _node_copies, woken_by=(NodeHolder,)),
@@ -192,6 +194,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         Scope.LEADER,
         lambda m, c: MemberExpiry(m.memory, c.commit).reconcile,
         woken_by=(MeshMember, Node),
+        only_if=affects_expiry,
         needed_if=has_mesh,
     ),
     Controller(
@@ -362,6 +365,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         ingress_controllers.floating_service,
         woken_by=(FloatingIP, IngressSettings, PendingTakeOver, Node, Service),
         batch_seconds=0.1,
+        only_if=floating_ip.affects_floating_ip,
         needed_if=floating_ip.is_needed,
     ),
     Controller(
@@ -387,6 +391,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
             PluginDistribution(m.memory, c.commit, c.jobs, m.env.agents, m.sealer).reconcile
         ),
         woken_by=(Node,),
+        only_if=affects_plugins,
         batch_seconds=0.2,
     ),
     Controller(

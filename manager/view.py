@@ -94,7 +94,11 @@ class View(Protocol):
 
     def node(self, node: NodeID) -> Node | None: ...
 
-    def nodes(self) -> Iterable[Node]: ...
+    def nodes(self) -> Sequence[Node]: ...
+
+    def manager_nodes(self) -> Sequence[Node]:
+        """Return the managers, and the nodes that are being promoted or demoted."""
+        ...
 
     def totals(self, node: NodeID) -> NodeTotals:
         """Return a node's totals; `NO_TOTALS` if nothing runs there."""
@@ -185,11 +189,17 @@ def mesh_of(view: View) -> MeshSettings | None:
     return view.keyed(MeshSettings, MESH_SETTINGS)
 
 
+def may_write(node: Node) -> bool:
+    """Whether a node is a manager, or is being promoted or demoted."""
+    is_wanted = node.spec.role == NodeRole.MANAGER.value
+    return is_wanted or node.role is NodeRole.MANAGER or node.manager is not None
+
+
 def managers_in(view: View) -> dict[NodeID, str]:
     """Return each manager's address for agents, except managers being demoted."""
     return {
         node.id: node.manager.addr
-        for node in view.nodes()
+        for node in view.manager_nodes()
         if node.manager is not None and node.spec.role == NodeRole.MANAGER.value
     }
 

@@ -14,7 +14,7 @@ from manager.agents import agent_http
 from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
 from manager.store.memory import Memory
-from manager.store.sole_writer import may_write
+from manager.view import may_write
 from shoal import __version__
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -78,7 +78,7 @@ class UpgradeHandlers:
 
 
 def _manager_sessions(memory: Memory) -> dict[NodeID, NodeSession | None]:
-    return {node.id: node.session for node in memory.nodes() if may_write(node)}
+    return {node.id: node.session for node in memory.manager_nodes()}
 
 
 def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]) -> Group:

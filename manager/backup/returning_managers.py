@@ -39,7 +39,9 @@ class ReturningManagers:
 
     async def reconcile(self) -> float | None:
         due = [
-            node for node in self._memory.nodes() if is_returning(node) and node.is_connected
+            node
+            for node in self._memory.manager_nodes()
+            if is_returning(node) and node.is_connected
         ]
         for node in due:
             try:

@@ -23,7 +23,7 @@ from manager.store.memory import Memory
 from manager.view import View, floating_ip_of
 from shoal.common.clock import Clock, monotonic
 from shoal.model.capabilities import Capability
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Change, Create, Delete, Event, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.floating_ip import (
@@ -93,6 +93,14 @@ def is_needed(view: View) -> bool:
     """Whether there is a floating IP, or what remains of one."""
     is_labelled = any(ADDRESS_LABEL in node.spec.labels for node in view.nodes())
     return bool(is_labelled or view.all_keyed(FloatingIP) or keepalived_service(view))
+
+
+def affects_floating_ip(event: Event, view: View) -> bool:
+    """Like `is_needed`, but of the nodes it looks only at one that has changed."""
+    changed = event.object
+    is_labelled = isinstance(changed, Node) and ADDRESS_LABEL in changed.spec.labels
+    is_own = is_labelled or isinstance(changed, FloatingIP)
+    return bool(is_own or view.all_keyed(FloatingIP) or keepalived_service(view))
 
 
 class FloatingService:

@@ -116,7 +116,7 @@ class ImageHosts:
         self._failed_at: dict[NodeID, float] = {}
 
     def managers(self) -> list[Node]:
-        return [node for node in self._view.nodes() if node.spec.role == NodeRole.MANAGER.value]
+        return [n for n in self._view.manager_nodes() if n.spec.role == NodeRole.MANAGER.value]
 
     def share_images(self) -> bool:
         """Whether every live node supports pulling images from other nodes."""

@@ -32,7 +32,7 @@ class Demotions:
     def _due(self) -> list[NodeID]:
         return [
             node.id
-            for node in self._memory.nodes()
+            for node in self._memory.manager_nodes()
             if node.manager is not None and node.spec.role == NodeRole.WORKER.value
         ]
 

@@ -141,7 +141,7 @@ class NodeRegistrar:
         certificate = root.sign(
             csr_pem, authorities.subject(node), self._clock.now(), authorities.lifetime()
         )
-        managers = [n.manager.addr for n in self._memory.nodes() if n.manager is not None]
+        managers = [n.manager.addr for n in self._memory.manager_nodes() if n.manager]
         return SignedCertificate(
             certificate_pem=certificate,
             roots_pem=authorities.roots_pem(),

@@ -24,14 +24,19 @@ from manager.orchestration.orchestrator.node_health import (
 )
 from manager.store.commit import Commit
 from manager.store.memory import Memory
+from manager.view import View
 from shoal.common.clock import Clock
-from shoal.model.changes import Group, Update
+from shoal.model.changes import Event, Group, Update
 from shoal.model.objects import Node
 
 _log = structlog.get_logger(__name__)
 
 PROBE_EARLY = timedelta(seconds=1)
 """How long before the end of the grace period a host is probed, to leave time for the write."""
+
+
+def needs_probe(event: Event, _: View) -> bool:
+    return isinstance(event.after, Node) and awaits_probe(event.after)
 
 
 class RestartGrace:

@@ -9,9 +9,11 @@ import structlog
 from manager.mesh.topology import is_removed
 from manager.store.commit import Commit
 from manager.store.memory import Memory
+from manager.view import View
 from shoal.common.clock import monotonic
-from shoal.model.changes import Delete, Group
+from shoal.model.changes import Delete, Event, Group
 from shoal.model.mesh import MeshMember
+from shoal.model.objects import Node
 
 _log = structlog.get_logger(__name__)
 
@@ -19,6 +21,14 @@ REMOVAL_SECONDS = 10.0
 """How long managers keep a removed host's key, so that it learns of its removal."""
 JOIN_SECONDS = 600.0
 """How long an admitted host has to join."""
+
+
+def affects_expiry(event: Event, _: View) -> bool:
+    """Whether a member changed, or a node came, left or was removed."""
+    before, after = event.before, event.after
+    return (
+        not (isinstance(before, Node) and isinstance(after, Node)) or before.left != after.left
+    )
 
 
 class MemberExpiry:

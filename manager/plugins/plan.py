@@ -7,6 +7,7 @@ from functools import partial
 from msgspec import Struct
 
 from manager.view import View
+from shoal.model.changes import Event
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.plugins import COPIED, PROBLEM, REVISION, ClusterPlugin, labelled, reported
@@ -23,6 +24,15 @@ class Order(Struct, frozen=True):
 
 def stored(view: View) -> dict[str, ClusterPlugin]:
     return {plugin.name: plugin for plugin in view.all_keyed(ClusterPlugin)}
+
+
+def affects_plugins(event: Event, view: View) -> bool:
+    """Whether the cluster has plugins, or the changed node names or reports any."""
+    return bool(view.all_keyed(ClusterPlugin)) or any(
+        labelled(node.spec.labels) or reported(node, REVISION, COPIED, PROBLEM)
+        for node in (event.before, event.after)
+        if isinstance(node, Node)
+    )
 
 
 def sources(view: View) -> dict[str, Node]:

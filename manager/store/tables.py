@@ -10,7 +10,7 @@ from operator import attrgetter
 from typing import Any, TypeVar, cast
 
 from manager.store.network_use import NO_CLAIMS, NetworkClaims, add_claims, add_count, claims_of
-from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals
+from manager.view import NO_TOTALS, NO_USE, NetworkUse, NodeTotals, may_write
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import host_ports
@@ -56,6 +56,11 @@ class Bucket:
         self.items.pop(identity, None)
         self._ids = self._ordered = None
 
+    def copy(self) -> "Bucket":
+        made = Bucket(dict(self.items))
+        made._ids, made._ordered = self._ids, self._ordered
+        return made
+
     def ordered(self) -> tuple[Any, ...]:
         """Return all objects, sorted by id."""
         if self._ordered is None:
@@ -70,6 +75,8 @@ def _index_keys(obj: StoredObject) -> list[tuple[str, str]]:
     match obj:
         case Task():
             return _task_index_keys(obj)
+        case Node():
+            return [("node", ""), ("manager", "")] if may_write(obj) else [("node", "")]
         case ServiceVersion():
             return [("version of", obj.service_id)]
         case Service():
@@ -153,6 +160,9 @@ class Tables:
 
     def nodes(self) -> Sequence[Node]:
         return self.bucket("node")
+
+    def manager_nodes(self) -> Sequence[Node]:
+        return self.bucket("manager")
 
     def service(self, service: ServiceID) -> Service | None:
         return self._typed(service, Service)
@@ -259,11 +269,11 @@ class Tables:
 
     def put(self, obj: StoredObject) -> StoredObject | None:
         """Add or replace an object. Return the previous one."""
-        before = self.find(obj.id)
+        before, keys = self.find(obj.id), _index_keys(obj)
         if before is not None:
-            self._unindex(before)
+            self._unindex(before, kept=keys)
         self._objects[obj.id] = obj
-        for key in _index_keys(obj):
+        for key in keys:
             self._own_bucket(key).put(obj.id, obj)
         if isinstance(obj, Task):
             self._update_totals(obj, 1)
@@ -285,8 +295,10 @@ class Tables:
             self._forget_use(before.id)
         return before
 
-    def _unindex(self, obj: StoredObject) -> None:
+    def _unindex(self, obj: StoredObject, kept: Sequence[tuple[str, str]] = ()) -> None:
         for key in _index_keys(obj):
+            if key in kept:
+                continue  # the bucket keeps its order
             bucket = self._own_bucket(key)
             bucket.drop(obj.id)
             if self._below is None and not bucket.items:
@@ -298,7 +310,7 @@ class Tables:
         own = self._buckets.get(key)
         if own is None:
             below = self._below._bucket(key) if self._below is not None else None
-            own = Bucket(dict(below.items) if below is not None else {})
+            own = below.copy() if below is not None else Bucket({})
             self._buckets[key] = own
         return own
 

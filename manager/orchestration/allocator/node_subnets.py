@@ -11,6 +11,7 @@ a subnet accepts no tasks, and the scheduler reports that.
 
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
+from functools import lru_cache
 from ipaddress import IPv4Network
 from itertools import islice
 
@@ -62,6 +63,12 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     return Decision(groups=tuple(groups)) if groups else NOTHING
 
 
+def is_waiting(view: View, node: Node) -> bool:
+    """Whether a node is to get a subnet."""
+    pool = _pool(view)
+    return pool is not None and _needs(view, node, pool)
+
+
 def _pool(view: View) -> str | None:
     """Return the ingress network's pool, or the cluster's node pool if there is none."""
     ingress = ingress_of(view)
@@ -74,7 +81,8 @@ def _pool(view: View) -> str | None:
 def _needs(view: View, node: Node, pool: str) -> bool:
     if not node.subnet:
         return node.description is not None
-    if network_of(node.subnet).overlaps(network_of(pool)):
+    (first, last), (begin, end) = _span(node.subnet), _span(pool)
+    if first <= end and begin <= last:
         return False
     return all(task.ended for task in view.tasks_of_node(node.id))
 
@@ -86,9 +94,7 @@ def _free_subnets(view: View, pool: str, count: int) -> list[str]:
         return []
     others = (network for network in view.networks() if not network.spec.ingress)
     held = (*held_by_networks(others), *held_by_nodes(view.nodes()), *held_by_mesh(view))
-    taken = [
-        span_of(network_of(subnet)) for subnet in (ingress_service_range(pool), *dict(held))
-    ]
+    taken = list(map(_span, (ingress_service_range(pool), *dict(held))))
     found: list[str] = []
 
     def find(routes: Iterable[AnyNetwork]) -> bool | None:
@@ -98,6 +104,12 @@ def _free_subnets(view: View, pool: str, count: int) -> list[str]:
 
     find_avoiding_routes(routes_of(view, 4), find)
     return found
+
+
+@lru_cache(maxsize=MANY_NODES + 1000)
+def _span(subnet: str) -> Span:
+    """Each new node is compared with all others, so their subnets are parsed once."""
+    return span_of(network_of(subnet))
 
 
 def _split_pool(pool: IPv4Network, spans: Sequence[Span]) -> Iterator[str]:

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 
 from manager.orchestration.allocator import (
+    node_subnets,
     ports,
     virtual_ips,
 )
@@ -138,13 +139,14 @@ def removed_networks(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Cluster, Network, Node)
 def subnets(event: Event, view: View) -> Iterable[str]:
-    del view
     match event.object:
         case Cluster():
             return (ALL,)
         case Network():
-            return (ALL,) if event.object.spec.ingress else ()
-        case Node():
-            return (ALL,) if node_changed(event) else ()
+            return (ALL,) if event.object.spec.ingress or event.after is None else ()
+        case Node() as node:
+            held = event.before.subnet if isinstance(event.before, Node) else ""
+            is_freed = bool(held) and (event.after is None or node.subnet != held)
+            return (ALL,) if is_freed or node_subnets.is_waiting(view, node) else ()
         case _:
             return ()

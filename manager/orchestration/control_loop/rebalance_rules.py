@@ -2,7 +2,11 @@
 
 from collections.abc import Iterable
 
-from manager.orchestration.control_loop.service_rules import all_services, tasks_or_any_node
+from manager.orchestration.control_loop.service_rules import (
+    all_services,
+    node_changed,
+    service_or_tasks,
+)
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
 from shoal.model.apps.placement import AppPlacement
@@ -26,11 +30,13 @@ def rebalanced(event: Event, view: View) -> Iterable[str]:
         return (owner,)
     if isinstance(changed, NodeShutdown):
         return all_services(view)
+    if isinstance(changed, Node):
+        return all_services(view) if node_changed(event) else ()
     if isinstance(changed, NodeVolumeDetails):
         return {t.service_id: None for t in view.tasks_of_node(NodeID(owner)) if t.service_id}
     if isinstance(changed, _OF_APPS):
         return [service.id for service in view.services_of_app(owner)]
-    return tasks_or_any_node(event, view)
+    return service_or_tasks(event, view)
 
 
 def services_or_records(view: View) -> Iterable[str]:

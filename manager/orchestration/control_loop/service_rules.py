@@ -11,6 +11,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
+from shoal.model.defaults import is_global, is_job
 from shoal.model.objects import (
     Cluster,
     Node,
@@ -128,12 +129,14 @@ def tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
 
 @on_change_of(Service, Task, Node, NodeShutdown)
 def tasks_or_any_node(event: Event, view: View) -> Iterable[str]:
-    """Wake a service when it or a task changes, and all services on node changes."""
+    """Wake as `tasks_or_their_node`, and the services that may need any changed node."""
     if isinstance(event.object, NodeShutdown):
         return all_services(view) if event.before is None or event.after is None else ()
-    if isinstance(event.object, Node):
-        return all_services(view) if node_changed(event) else ()
-    return service_or_tasks(event, view)
+    if not isinstance(event.object, Node):
+        return service_or_tasks(event, view)
+    services = view.services() if node_changed(event) else ()
+    others = [s.id for s in services if is_global(s.spec) or is_job(s.spec) or s.update]
+    return (*tasks_or_their_node(event, view), *others)
 
 
 @on_change_of(Node)

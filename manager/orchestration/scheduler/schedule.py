@@ -62,19 +62,25 @@ def decide(
 ) -> Decision:
     """Assign every pending task for which there is a suitable node.
 
-    Begins no further service after more than `most_groups`, which the caller would discard.
+    Stops after more than `most_groups`, since the caller would discard the rest.
     """
     del key, ids
     waiting: dict[GroupKey, list[Task]] = {}
     for task in view.pending_tasks():
-        if task.status.state is TaskState.PENDING and not volumes_to_create(view, task):
+        if task.status.state is TaskState.PENDING:
             waiting.setdefault((task.service_id, task.spec_version), []).append(task)
     if not waiting:
         return NOTHING
     scheduling = SchedulingPass(view, now)
     groups: list[Group] = []
-    for _, tasks in sorted(waiting.items()):
-        groups.extend(scheduling.schedule_or_report_failure(tasks))
+    ready = (
+        [task for task in tasks if not volumes_to_create(view, task)]
+        for _, tasks in sorted(waiting.items())
+    )
+    for group in chain.from_iterable(
+        map(scheduling.schedule_or_report_failure, filter(None, ready))
+    ):
+        groups.append(group)
         if len(groups) > most_groups:
             break
     return Decision(groups=tuple(groups), failures=tuple(scheduling.failures))
@@ -130,15 +136,13 @@ class SchedulingPass:
 
     def schedule_or_report_failure(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Call `schedule`; on an exception, keep the tasks pending with the error."""
-        made: list[Group] = []
         try:
-            made.extend(self.schedule(tasks))
+            yield from self.schedule(tasks)
         except Exception as error:  # noqa: BLE001 - one service's error must not stop the others
             self.failures.append(Failure(tasks[0].service_id, error))
             why = f"internal error in the scheduler: {error!r}; it is tried again"
             for task in tasks:
-                made.extend(self._keep_pending(task, why))
-        return made
+                yield from self._keep_pending(task, why)
 
     def schedule(self, tasks: Sequence[Task]) -> Iterable[Group]:
         """Place the pending tasks of one (service, spec version)."""

@@ -8,7 +8,7 @@ from manager.orchestration.control_loop.table import TABLE
 from manager.store.tables import Tables
 from shoal.model.changes import Event
 from shoal.model.objects import Endpoint, Node, NodeSession, ServiceVersion, StoredObject, Task
-from shoal.model.spec.service import PortConfig
+from shoal.model.spec.service import Global, PortConfig, ServiceMode
 from shoal.model.spec.task import Resources
 from shoal.model.states import NodeRole, NodeState
 from shoal.model.states import TaskState as S
@@ -77,9 +77,11 @@ def test_task_changed_is_true_for_new_desired_state_or_spec() -> None:
 
 
 def test_new_node_wakes_deciders_that_may_wait_for_it() -> None:
-    service, node = make_service(), make_node()
+    service = make_service("s1", make_spec(mode=ServiceMode(global_=Global())))
+    at_rest = make_service("s2", make_spec(name="replicated"))
+    node, cluster = replace(make_node(), subnet=""), make_cluster()
     pending = make_task(state=S.PENDING, node=None)
-    keys = woken(Event(after=node), service, node, pending)
+    keys = woken(Event(after=node), service, at_rest, node, pending, cluster)
     assert keys == {
         "new volumes": [""],
         "node health": ["n1"],
@@ -90,7 +92,7 @@ def test_new_node_wakes_deciders_that_may_wait_for_it() -> None:
         "update": ["s1"],
         "subnets": [""],
         "schedule": [""],
-        "rebalance": ["s1"],
+        "rebalance": ["s1", "s2"],
     }
 
 
