@@ -17,7 +17,7 @@ from manager.agents.git_jobs import RunGitJob
 from manager.backup.scheduled_backups import Save
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
-from manager.control.credentials import registry_auth_of
+from manager.control.credentials import RegistryLogins
 from manager.control.operations import Operations, RandomSources
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.store_writer import StoreWriter
@@ -234,12 +234,6 @@ class ManagerParts:
             group.create_task(control, name="control loop")
 
     def decrypted_secrets(self) -> DecryptedSecrets:
-        """Return decrypted registry credentials, and a function to decrypt secrets."""
-        return DecryptedSecrets(
-            {
-                service.id: registry_auth_of(self.sealer, service)
-                for service in self.memory.services()
-                if service.registry_auth
-            },
-            partial(secret_bytes, self.sealer),
-        )
+        """Return what decrypts registry credentials and secrets on demand."""
+        logins = RegistryLogins(self.memory, self.sealer)
+        return DecryptedSecrets(logins, partial(secret_bytes, self.sealer))

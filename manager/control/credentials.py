@@ -5,7 +5,12 @@ registry they were given for, so that one registry never gets another's password
 the `X-Registry-Auth` header; the API never returns it. Agents get it with the service's tasks.
 """
 
+from collections.abc import Iterator, Mapping
+
+from typing_extensions import override
+
 from manager.store.encryption import Sealer
+from manager.view import View
 from shoal.model.defaults import image_registry
 from shoal.model.formats.registry_auth import bind_auth, decode_auth, encode_auth, unbind_auth
 from shoal.model.ids import ServiceID
@@ -31,6 +36,28 @@ def registry_auth_of(sealer: Sealer, service: Service) -> str:
     if not service.registry_auth:
         return ""
     return unbind_auth(_open(sealer, service), image_registry(service.spec))
+
+
+class RegistryLogins(Mapping[ServiceID, str]):
+    """The credentials of all services, each decrypted when it is read."""
+
+    def __init__(self, view: View, sealer: Sealer) -> None:
+        self._view = view
+        self._sealer = sealer
+
+    @override
+    def __getitem__(self, key: ServiceID) -> str:
+        if (service := self._view.service(key)) is None:
+            raise KeyError(key)
+        return registry_auth_of(self._sealer, service)
+
+    @override
+    def __iter__(self) -> Iterator[ServiceID]:
+        return (service.id for service in self._view.services())
+
+    @override
+    def __len__(self) -> int:
+        return len(tuple(self._view.services()))
 
 
 def keeps_login(sealer: Sealer, before: Service, after: Service) -> bool:

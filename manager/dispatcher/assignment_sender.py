@@ -13,30 +13,32 @@ from manager.dispatcher.assignments import (
     assignments_for,
     complete_difference,
     difference,
+    manager_fields,
     shared_assignments,
-    shared_fields,
     split_difference,
 )
+from manager.dispatcher.collected_wakes import CollectedWakes
 from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.mesh_topology import TopologyAssignments
 from manager.dispatcher.messages import encode_difference, encoded_port, welcome
 from manager.dispatcher.networks import NetworkAssignments
-from manager.dispatcher.peers import with_peer_changes
+from manager.dispatcher.peers import peer_of, peers_in, with_peer, with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.volumes import VolumeAssignments
 from manager.ingress.delivery import IngressDelivery
 from manager.ingress.floating_ip.service import affects_floating_plans, with_floating_plan
+from manager.serving import is_down
 from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import to_message
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
-from shoal.model.assignment import Difference, Peer, Stamp
+from shoal.model.assignment import Difference, Stamp
 from shoal.model.changes import Event, Failure
 from shoal.model.defaults import heartbeat_interval, ingress_ports
-from shoal.model.ids import NetworkID
+from shoal.model.ids import NetworkID, NodeID
 from shoal.model.objects import Cluster, Network, Node, Service, ServiceVersion, Task
 from shoal.model.states import TaskState
 
@@ -67,7 +69,8 @@ class AssignmentSender:
         self._has_deferred_backends = False
         self._encoded_port = cache(encoded_port)
         """Holds only the ports of `_shared`."""
-        self._peers: tuple[Peer, ...] = ()
+        self._peers = peers_in(memory)
+        self._collected = CollectedWakes(memory, sessions)
         self._draining = draining
         self._networks = networks
         self._volumes = VolumeAssignments()
@@ -97,19 +100,26 @@ class AssignmentSender:
         self._has_deferred_backends |= defers_backends
         if self._shared is None:
             self._wake_all()
+        for node in self._volumes.note(events, self._memory):
+            self._wake(node)
+        if affected or deferred or defers_backends or defers_routes:
+            self._wake_others(affected, deferred, defers_all=defers_backends or defers_routes)
+
+    def _wake_others(
+        self, affected: set[NetworkID], deferred: set[NetworkID], *, defers_all: bool
+    ) -> None:
+        nodes = len(self._memory.nodes())
         for session in self._sessions.open():
             sent = session.last_sent
             if sent is None:
                 continue
-            volumes_changed = self._volumes.may_have_changed(session.node)
-            if volumes_changed or not affected.isdisjoint(sent.networks):
+            if not affected.isdisjoint(sent.networks):
                 session.wake()
-            elif defers_backends or defers_routes or not deferred.isdisjoint(sent.networks):
+            elif defers_all or not deferred.isdisjoint(sent.networks):
                 session.wake_later(nodes)
 
     def _on_event(self, event: Event, *, can_wait: bool) -> None:
         self._draining.note(event)
-        self._volumes.note(event)
         if self._topologies.note(event) or affects_floating_plans(event, self._memory):
             self._wake_all()
         match event.object:
@@ -117,7 +127,9 @@ class AssignmentSender:
                 self._wake_node_of_task(event)
                 if not can_wait and self._may_change_backends(event):
                     self._shared = None
-            case Node() | Service() | Cluster() if not can_wait:
+            case Node() as node:
+                self._on_node(node.id, event)
+            case Service() | Cluster() if not can_wait:
                 self._on_cluster(event)
             case Network() as network if network.spec.ingress:
                 self._on_cluster(event)
@@ -126,32 +138,48 @@ class AssignmentSender:
 
     def _wake_node_of_task(self, event: Event) -> None:
         for task in (event.before, event.after):
-            node = task.node_id if isinstance(task, Task) else None
-            if node is not None and (session := self._sessions.of(node)):
+            if not isinstance(task, Task) or (node := task.node_id) is None:
+                continue
+            self._collected.announce(node)
+            if (session := self._sessions.of(node)) is None:
+                continue
+            if _is_assignment(event) and self._memory.has_pending_tasks:
+                self._collected.add([node])  # it may be about to get more
+            else:
                 session.wake()
+
+    def _on_node(self, node: NodeID, event: Event) -> None:
+        """Wake the node's own session, and the others if they see the change."""
+        if _only_applied_changed(event):
+            return
+        self._end_superseded(node)
+        self._wake(node)
+        before, after, tasks = event.before, event.after, self._memory.tasks_of_node(node)
+        if (peer := peer_of(after)) != (earlier := peer_of(before)):
+            self._peers = with_peer(self._peers, node, peer)
+            if earlier is None and not tasks and self._shared is not None:
+                self._shared = replace(self._shared, peers=self._peers)
+                self._collected.add_peer(node)
+            else:
+                self._shared = None
+        if manager_fields(before) != manager_fields(after) or (
+            _is_up(before) != _is_up(after) and any(map(self._may_be_backend, tasks))
+        ):
+            self._shared = None
 
     def _may_change_backends(self, event: Event) -> bool:
         """Whether a published port may lead to the event's task."""
-        for task in (event.before, event.after):
-            if not isinstance(task, Task):
-                continue
-            endpoint = task.service_spec.endpoint_spec
-            service = self._memory.service(task.service_id)
-            # The service's current ports also lead to tasks of an older spec.
-            now = service is not None and service.endpoint.ports
-            if (endpoint is not None and endpoint.ports) or now:
-                return True
-        return False
+        return self._may_be_backend(event.before) or self._may_be_backend(event.after)
+
+    def _may_be_backend(self, task: object) -> bool:
+        if not isinstance(task, Task):
+            return False
+        endpoint = task.service_spec.endpoint_spec
+        service = self._memory.service(task.service_id)
+        # The service's current ports also lead to tasks of an older spec.
+        return bool((endpoint and endpoint.ports) or (service and service.endpoint.ports))
 
     def _on_cluster(self, event: Event) -> None:
-        if isinstance(event.object, Node):
-            if _only_applied_changed(event):
-                return
-            self._end_superseded(event.object)
-            if _concerns_only_its_node(event):
-                if (session := self._sessions.of(event.object.id)) is not None:
-                    session.wake()
-                return
         if isinstance(event.object, Service) and is_sent_with_tasks(event):
             for task in self._memory.tasks_of_service(event.object.id):
                 session = self._sessions.of(task.node_id) if task.node_id else None
@@ -160,19 +188,23 @@ class AssignmentSender:
             return
         self._shared = None
 
-    def _end_superseded(self, node: Node) -> None:
+    def _end_superseded(self, node: NodeID) -> None:
         """End a node's session if the store no longer lists it as current.
 
         This happens if the node was removed, moved or marked disconnected. A live agent
         reconnects.
         """
-        session = self._sessions.of(node.id)
+        session = self._sessions.of(node)
         if session is None or self._memory.revision < session.revision:
             return
-        current = self._memory.node(node.id)
+        current = self._memory.node(node)
         newest = current.session if current is not None and current.is_connected else None
         if newest is None or newest.session != session.id:
             session.end()
+
+    def _wake(self, node: NodeID) -> None:
+        if (session := self._sessions.of(node)) is not None:
+            session.wake()
 
     def _wake_all(self) -> None:
         for session in self._sessions.open():
@@ -219,7 +251,6 @@ class AssignmentSender:
         if self._shared is None or self._has_deferred_backends:
             self._has_deferred_backends = False
             self._shared = shared_assignments(self._memory, self._peers)
-            self._peers = self._shared.peers
             self._encoded_port.cache_clear()
             _log_failures(self._shared.failures)
         current = assignments_for(
@@ -315,12 +346,17 @@ def _only_applied_changed(event: Event) -> bool:
     )
 
 
-def _concerns_only_its_node(event: Event) -> bool:
-    """Whether a node changed in nothing that other nodes share, as when it reconnects."""
+def _is_up(node: object) -> bool:
+    return isinstance(node, Node) and not is_down(node)
+
+
+def _is_assignment(event: Event) -> bool:
+    """Whether the scheduler has given a task its node."""
     before, after = event.before, event.after
-    if not isinstance(before, Node) or not isinstance(after, Node):
+    if not isinstance(after, Task) or after.attached is not None:
         return False
-    return shared_fields(before) == shared_fields(after)
+    is_new = not isinstance(before, Task) or before.status.state < TaskState.ASSIGNED
+    return is_new and after.status.state is TaskState.ASSIGNED
 
 
 def is_sent_with_tasks(event: Event) -> bool:

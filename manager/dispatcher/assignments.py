@@ -17,14 +17,14 @@ from manager.dispatcher.networks import (
     networks_of_node,
     task_networks,
 )
-from manager.dispatcher.peers import peers_in, peers_of
+from manager.dispatcher.peers import peers_in, with_peer
 from manager.dispatcher.secrets_and_configs import (
     OpenSecret,
     ResolvedContainer,
     resolve_secrets_and_configs,
 )
 from manager.ingress.backends import is_routed, routed_ports
-from manager.serving import gets_requests, is_down, is_last_to_stop
+from manager.serving import gets_requests, is_last_to_stop
 from manager.view import View, ingress_of, managers_in
 from shoal.model import shoal_labels
 from shoal.model.assignment import (
@@ -58,7 +58,7 @@ from shoal.model.run_options import run_options
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import PortConfig
 from shoal.model.spec.task import ContainerSpec, SecretReference
-from shoal.model.states import TaskState
+from shoal.model.states import NodeState, TaskState
 from shoal.model.task_context import context_of
 from shoal.model.task_labels import SERVICE_ID_LABEL, SERVICE_NAME_LABEL, TASK_NAME_LABEL
 from shoal.model.template import expand_container
@@ -79,13 +79,13 @@ class SharedAssignments(msgspec.Struct, frozen=True, kw_only=True):
     trust: str = ""
 
 
-def shared_assignments(view: View, known_peers: tuple[Peer, ...] = ()) -> SharedAssignments:
+def shared_assignments(view: View, peers: tuple[Peer, ...] | None = None) -> SharedAssignments:
     """Return the published ports with their running tasks, the mesh and the managers."""
     cluster, mesh = view.cluster(), ingress_of(view)
     failures: list[Failure] = []
     return SharedAssignments(
         ingress=IngressSet(ports=tuple(_ingress(view, failures))),
-        peers=peers_in(view, known_peers),
+        peers=peers_in(view) if peers is None else peers,
         managers=ManagerSet(
             managers=tuple(
                 ManagerAddress(node_id=node.id, address=address, hostname=node.hostname)
@@ -101,10 +101,11 @@ def shared_assignments(view: View, known_peers: tuple[Peer, ...] = ()) -> Shared
     )
 
 
-def shared_fields(node: Node) -> tuple[object, ...]:
-    """Return what `shared_assignments` takes from a node."""
-    peer = node.subnet, node.data_path_addr or node.addr, node.tunnel
-    return peer, node.manager, node.spec.role, is_down(node)
+def manager_fields(node: object) -> tuple[object, ...]:
+    """Return what the list of managers takes from a node."""
+    if not isinstance(node, Node) or node.manager is None:
+        return ()
+    return node.manager, node.spec.role, node.hostname
 
 
 def _ingress(view: View, failures: list[Failure]) -> Iterable[IngressPort]:
@@ -253,6 +254,8 @@ def assignments_for(
         configs.update((payload.id, payload) for payload in resolved.configs)
     task_assignments.keep(tasks)
     assigned_networks = [networks.of(view, network) for network in networks_of_node(view, node)]
+    # A new node is about to get its subnet, and with it the whole mesh part again.
+    gets_peers = found.subnet or found.state is not NodeState.UNKNOWN
     existing = [network for network in assigned_networks if network is not None]
     return Assignments(
         tasks=tasks,
@@ -264,7 +267,7 @@ def assignments_for(
         mesh=MeshPart(
             subnet=found.subnet,
             port=shared.port,
-            peers=peers_of(node, shared.peers),
+            peers=with_peer(shared.peers, node, None) if gets_peers else (),
             prefix6=shared.prefix6,
             ingress=shared.network,
         ),

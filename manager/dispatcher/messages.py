@@ -72,8 +72,9 @@ def encode_difference(
     `port` is a cached `encoded_port`.
     """
     mesh = replace(change.mesh, peers=()) if change.mesh is not None else None
-    to_message(replace(change, mesh=mesh, ingress=None, endpoints=()), message)
+    to_message(replace(change, mesh=mesh, peers=(), ingress=None, endpoints=()), message)
     message.MergeFromString(b"".join(map(_encoded_endpoint, change.endpoints)))
+    message.MergeFromString(b"".join(map(_encoded_change, change.peers)))
     if change.mesh is not None:
         message.mesh.MergeFromString(b"".join(map(_encoded, change.mesh.peers)))
     if change.ingress is not None:
@@ -90,6 +91,12 @@ def _encoded_endpoint(endpoint: NetworkEndpoint) -> bytes:
     message = types_pb2.Difference()
     to_message(endpoint, message.endpoints.add())
     return message.SerializeToString()
+
+
+@lru_cache(maxsize=_MOST_ENCODED_PEERS)
+def _encoded_change(peer: Peer) -> bytes:
+    peers = [to_message(peer, types_pb2.Peer())]
+    return types_pb2.Difference(peers=peers).SerializeToString()
 
 
 @lru_cache(maxsize=_MOST_ENCODED_PEERS)

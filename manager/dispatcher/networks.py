@@ -239,7 +239,8 @@ def _affected_networks(event: Event, view: View) -> Iterable[NetworkID] | None:
         case Service():
             return {*_networks_of_service(before), *_networks_of_service(after)}
         case Node():
-            return () if _visible_of_node(before) == _visible_of_node(after) else None
+            is_same = _visible_of_node(before) == _visible_of_node(after)
+            return () if is_same or not view.tasks_of_node(event.object.id) else None
         case AppVersion() | AppOrigin() if before is None or after is None:
             services = view.services_of_app(event.object.id.split("/")[1])
             return {

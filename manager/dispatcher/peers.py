@@ -4,7 +4,7 @@ Every session needs almost the same list, so each `Peer` is built once. An agent
 merge them gets only the peers that changed.
 """
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from operator import attrgetter
 
 from msgspec.structs import replace
@@ -12,25 +12,30 @@ from msgspec.structs import replace
 from manager.view import View
 from shoal.model.assignment import Difference, MeshPart, Peer
 from shoal.model.ids import NodeID
+from shoal.model.objects import Node
+
+_NODE = attrgetter("node_id")
 
 
-def peers_in(view: View, before: tuple[Peer, ...] = ()) -> tuple[Peer, ...]:
-    """Return all peers by node ID. Unchanged ones keep their identity, and compare quickly."""
-    known = {peer: peer for peer in before}
-    peers = (
-        Peer(node_id=node.id, address=address, subnet=node.subnet, tunnel=node.tunnel)
-        for node in view.nodes()
-        if node.subnet and (address := node.data_path_addr or node.addr)
-    )
-    return tuple(known.get(peer, peer) for peer in peers)
+def peer_of(node: object) -> Peer | None:
+    """Return a node as the others see it; None while it has no subnet or IP address."""
+    if not isinstance(node, Node) or not node.subnet:
+        return None
+    if not (address := node.data_path_addr or node.addr):
+        return None
+    return Peer(node_id=node.id, address=address, subnet=node.subnet, tunnel=node.tunnel)
 
 
-def peers_of(node: NodeID, peers: tuple[Peer, ...]) -> tuple[Peer, ...]:
-    """Return the peers without the node itself."""
-    own = bisect_left(peers, node, key=attrgetter("node_id"))
-    if own < len(peers) and peers[own].node_id == node:
-        return peers[:own] + peers[own + 1 :]
-    return peers
+def peers_in(view: View) -> tuple[Peer, ...]:
+    """Return all peers by node ID."""
+    return tuple(filter(None, map(peer_of, view.nodes())))
+
+
+def with_peer(peers: tuple[Peer, ...], node: NodeID, peer: Peer | None) -> tuple[Peer, ...]:
+    """Set or remove a node's peer. The others keep their identity, and compare quickly."""
+    start = bisect_left(peers, node, key=_NODE)
+    end = bisect_right(peers, node, lo=start, key=_NODE)
+    return peers[:start] + ((peer,) if peer else ()) + peers[end:]
 
 
 def with_peer_changes(change: Difference, before: MeshPart) -> Difference:

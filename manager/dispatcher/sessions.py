@@ -12,7 +12,7 @@ node ready.
 """
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 import msgspec
 import structlog
@@ -185,6 +185,11 @@ class Sessions:
 
     def open(self) -> Iterable[AgentSession]:
         return tuple(self._open.values())
+
+    @property
+    def nodes(self) -> Collection[NodeID]:
+        """The nodes with an open session."""
+        return self._open.keys()
 
     def of(self, node: NodeID) -> AgentSession | None:
         """Return a node's open session on this manager; None if it has none."""

@@ -1,7 +1,7 @@
 """Builds each node's lists of claimed volumes, outdated copies and replicated volumes. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from manager.dispatcher.replication import assigned_replication
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
@@ -30,26 +30,28 @@ class VolumeAssignments:
 
     def __init__(self) -> None:
         self._by_node: dict[NodeID, AssignedVolumes] | None = None
-        self._up_to_date: set[NodeID] = set()
         self._anonymous: set[str] = set()
 
-    def note(self, event: Event) -> None:
-        if any(self._concerns_volumes(form) for form in (event.before, event.after)) or (
-            isinstance(event.object, Node) and _placement_changed(event)
-        ):
-            self._by_node = None
-            self._up_to_date.clear()
-
-    def may_have_changed(self, node: NodeID) -> bool:
-        """Whether a change has been noted since `of` was last called for the node."""
-        return node not in self._up_to_date
+    def note(self, events: Iterable[Event], view: View) -> list[NodeID]:
+        """Return the nodes whose volumes the events have changed since `of` returned them."""
+        if (before := self._by_node) is None or not any(map(self._is_relevant, events)):
+            return []
+        after = self._build(view)
+        return sorted(node for node in {*before, *after} if before.get(node) != after.get(node))
 
     def of(self, view: View, node: NodeID) -> AssignedVolumes:
-        if self._by_node is None:
-            self._by_node = assigned_volumes(view)
-            self._anonymous = {record.id for record in view.all_keyed(AnonymousVolumes)}
-        self._up_to_date.add(node)
-        return self._by_node.get(node, AssignedVolumes())
+        by_node = self._build(view) if self._by_node is None else self._by_node
+        return by_node.get(node, AssignedVolumes())
+
+    def _build(self, view: View) -> dict[NodeID, AssignedVolumes]:
+        self._by_node = assigned_volumes(view)
+        self._anonymous = {record.id for record in view.all_keyed(AnonymousVolumes)}
+        return self._by_node
+
+    def _is_relevant(self, event: Event) -> bool:
+        if isinstance(event.object, Node):
+            return _placement_changed(event)
+        return self._concerns_volumes(event.before) or self._concerns_volumes(event.after)
 
     def _concerns_volumes(self, stored: object) -> bool:
         if isinstance(stored, Service):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from agent.cluster.assignments import merge
 from manager.dispatcher.assignments import difference
 from manager.dispatcher.messages import encode_difference, encoded_port
-from manager.dispatcher.peers import peers_in, peers_of, with_peer_changes
+from manager.dispatcher.peers import peer_of, peers_in, with_peer, with_peer_changes
 from manager.store.codec import encode
 from manager.store.keys import describe_key
 from manager.store.kv import Put
@@ -17,6 +17,7 @@ from proto.convert import from_message
 from shoal.model.assignment import Assignments, Difference, MeshPart, Peer
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeReport, TunnelKey
+from shoal.model.states import NodeState
 from tests.builders import make_node, tables
 from tests.unit.manager.dispatcher.simulated_managers import Agent, until, world
 
@@ -63,10 +64,11 @@ def test_shared_encoding_decodes_to_the_same_difference(peers):
 
 def test_unchanged_peers_keep_their_identity():
     before = peers_in(tables(make_node("n3"), make_node("n1")))
-    after = peers_in(tables(make_node("n3"), make_node("n1"), make_node("n2")), before)
-    others = peers_of(NodeID("n2"), after)
+    after = with_peer(before, NodeID("n2"), peer_of(make_node("n2")))
+    assert after == peers_in(tables(make_node("n3"), make_node("n1"), make_node("n2")))
+    others = with_peer(after, NodeID("n2"), None)
     assert [id(found) for found in others] == [id(found) for found in before]
-    assert peers_of(NodeID("n0"), after) == peers_of(NodeID("n9"), after) == after
+    assert with_peer(after, NodeID("n0"), None) == with_peer(after, NodeID("n9"), None) == after
 
 
 async def test_reconnect_builds_no_assignments_for_other_nodes():
@@ -93,6 +95,7 @@ async def test_only_agent_that_merges_peers_gets_single_peers(merges_peers):
         agent = Agent("n0")
         agent.merges_peers = merges_peers
         await made.add(agent, "m1")
+        await made.commit(replace(made.memory.node("n0"), state=NodeState.READY), new=False)
         for count in (1, 2, 3):
             node = Node(id=NodeID(f"n{count}"), subnet=f"10.64.{count}.0/24")
             await made.commit(node)
