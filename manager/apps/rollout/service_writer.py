@@ -43,7 +43,7 @@ from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
-from shoal.model.errors import Conflict, PermissionDenied
+from shoal.model.errors import Conflict, PermissionDenied, ResourceExhausted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
 from shoal.model.spec.service import ServiceSpec
@@ -235,7 +235,8 @@ class ServiceWriter:
             changed = present and completed_early(self._memory, present, self._clock.now())
             return Update(changed) if changed else None
 
-        await self._write(decide)
+        with suppress(PermissionDenied, ResourceExhausted):  # the updater completes it later
+            await self._write(decide)
 
     async def clear_rollback(self, step: ServiceStep) -> None:
         """Clear the rollback status of a service that already has the desired spec."""
