@@ -37,7 +37,7 @@ def api(
     with ExitStack() as stack:
         hosts = {"shoal": stack.enter_context(one_host())}
         if with_swarm:
-            hosts["swarm"] = stack.enter_context(_swarm_host())
+            hosts["swarm"] = stack.enter_context(swarm_host())
         for commit in commits:
             python = stack.enter_context(earlier(commit)).python
             [hosts[commit]] = stack.enter_context(sandbox(1, 0, str(python)))
@@ -73,7 +73,7 @@ def api(
 
 
 @contextmanager
-def _swarm_host() -> Iterator[Host]:
+def swarm_host() -> Iterator[Host]:
     """Run the tests' Docker Engine as a Swarm of one host."""
     if not UNPACKED.is_dir():
         raise SystemExit("Docker Engine not found; run ./scripts/install --tests to unpack it")

@@ -3,10 +3,13 @@
 `deploy` has the builds of `shoal deploy`, for a Dockerfile with one COPY and for one with two
 stages, which copies every file twice. The benchmark calls the command's own function, so the
 start of the command is not included. The floor of a first build is the processor time of GNU
-tar on the same files and file system: `tar -cf FILE` alone, and with `tar -xf FILE` added.
+tar on the same files and file system: `tar -cf FILE` plus `tar -xf FILE`.
 
-`buildx` has the builds of `buildx build`, with two stages. Their floor is the client's own
-processor time: it starts, connects and lists every file, whichever builder it talks to.
+`buildx` has the builds of `buildx build`. Their floor is the client's own processor time: it
+starts, connects and lists every file, whichever builder it talks to.
+
+`buildkit` has the same builds of buildx with the BuildKit of Debian's Docker Engine, whose own
+processor time is not measured. A ratio to it is below 1 if Shoal is faster.
 """
 
 import asyncio
@@ -23,7 +26,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from scripts.benchmarks.host import ROOT, Host, one_host
+from scripts.benchmarks.api import swarm_host
+from scripts.benchmarks.host import ROOT, Host, load_images, one_host
 from scripts.benchmarks.processor_time import processor_seconds
 from shoal.cli.build.services import build_services
 from shoal.cli.client.api import Client
@@ -55,25 +59,55 @@ class _Seconds(NamedTuple):
     agent: float
 
 
+class _Builder(NamedTuple):
+    """A command that works on a context, and the agent that it talks to."""
+
+    run: Callable[[Path], None]
+    agent: int | None = None
+
+    def measure(self, context: Path) -> _Seconds:
+        before = self._now()
+        self.run(context)
+        return _Seconds(*(end - start for start, end in zip(before, self._now(), strict=True)))
+
+    def _now(self) -> _Seconds:
+        children = resource.getrusage(resource.RUSAGE_CHILDREN)
+        client = time.process_time() + children.ru_utime + children.ru_stime
+        agent = processor_seconds(self.agent, children=True) if self.agent else 0.0
+        return _Seconds(time.monotonic(), client, agent)
+
+
 def build(files: int, first_files: int, rounds: int) -> dict[str, Any]:
     """Time builds after a change of one line in `files`, and first builds of `first_files`."""
     buildx = shutil.which("docker-buildx", path=os.pathsep.join(_PLACES))
     if buildx is None:
         raise SystemExit(f"docker-buildx is neither in {' nor in '.join(_PLACES)}")
-    with one_host() as host, tempfile.TemporaryDirectory() as directory:
-        work = Path(directory)
-        deploy: dict[str, Any] = {}
+    found: dict[str, Any] = {"files": files, "first_files": first_files}
+    with one_host() as host, swarm_host() as docker, tempfile.TemporaryDirectory() as directory:
+        load_images(docker, ["demo-sleep-1"])
+        agent = host.pids()["agent"]
+        builders = {
+            "deploy": _Builder(partial(_deploy_build, host), agent),
+            "buildx": _Builder(partial(_buildx_build, buildx, host), agent),
+            "buildkit": _Builder(partial(_buildx_build, buildx, docker)),
+        }
         for name, dockerfile in _DOCKERFILES.items():
-            context = _write_context(work / name, dockerfile, files)
-            deploy[name] = _rebuilds(host, context, partial(_deploy_build, host), rounds)
-        context = _write_context(work / "buildx", _TWO_STAGES, files)
-        by_buildx = _rebuilds(host, context, partial(_buildx_build, buildx, host), rounds)
+            found[name] = results = {}
+            for client, builder in builders.items():
+                context = _write_context(Path(directory, f"{name}_{client}"), dockerfile, files)
+                results[client] = _rebuilds(builder, context, rounds)
+            for client in ("deploy", "buildx"):
+                own, other = (results[c]["one_change_seconds"] for c in (client, "buildkit"))
+                results[client]["one_change_to_buildkit"] = round(
+                    own["wall"] / other["wall"], 2
+                )
         for name, dockerfile in _DOCKERFILES.items():
-            context = _write_context(work / f"first_{name}", dockerfile, first_files)
-            deploy[name] |= _first_build(host, context)
-    floor = by_buildx["cached_seconds"]["client"]
-    by_buildx["cached_ratio"] = round(by_buildx["cached_seconds"]["wall"] / floor, 2)
-    return {"files": files, "first_files": first_files, "deploy": deploy, "buildx": by_buildx}
+            context = _write_context(Path(directory, f"first_{name}"), dockerfile, first_files)
+            found[name]["deploy"] |= _first_build(builders["deploy"], context)
+            os.sync()
+            first = builders["buildkit"].measure(context)
+            found[name]["buildkit"]["first_seconds"] = _medians([first])
+    return found
 
 
 def _write_context(context: Path, dockerfile: str, files: int) -> Path:
@@ -89,36 +123,38 @@ def _write_context(context: Path, dockerfile: str, files: int) -> Path:
     return context
 
 
-def _rebuilds(
-    host: Host, context: Path, run: Callable[[Path], None], rounds: int
-) -> dict[str, Any]:
+def _rebuilds(builder: _Builder, context: Path, rounds: int) -> dict[str, Any]:
     """Return the medians of fully cached builds, and of builds after a change of one line."""
-    run(context)
+    builder.run(context)
+    os.sync()
     cached, changed = [], []
     for number in range(rounds):
-        cached.append(_measure(host, partial(run, context)))
+        cached.append(builder.measure(context))
         (context / "src" / "main.js").write_text(f"version = {number}\n")
-        changed.append(_measure(host, partial(run, context)))
+        changed.append(builder.measure(context))
     return {"cached_seconds": _medians(cached), "one_change_seconds": _medians(changed)}
 
 
-def _first_build(host: Host, context: Path) -> dict[str, Any]:
+def _first_build(builder: _Builder, context: Path) -> dict[str, Any]:
     archive, target = f"{context}.tar", Path(f"{context}.unpacked")
     target.mkdir()
-    pack = _measure(host, partial(_tar, "-cf", archive, "-C", str(context), ".")).client
-    unpack = _measure(host, partial(_tar, "-xf", archive, "-C", str(target))).client
+    pack = _Builder(partial(_tar, "-cf", archive, ".")).measure(context).client
+    unpack = _Builder(partial(_tar, "-xf", archive)).measure(target).client
     os.sync()
-    first = _measure(host, partial(_deploy_build, host, context))
+    first = builder.measure(context)
     return {
         "first_seconds": _medians([first]),
         "tar_processor_seconds": {"pack": round(pack, 2), "unpack": round(unpack, 2)},
-        "first_agent_to_tar_pack": round(first.agent / pack, 1),
-        "first_agent_to_tar_pack_and_unpack": round(first.agent / (pack + unpack), 1),
+        "first_agent_to_tar": round(first.agent / (pack + unpack), 1),
+        "first_agent_and_client_to_tar": round(
+            (first.agent + first.client) / (pack + unpack), 1
+        ),
     }
 
 
-def _tar(*arguments: str) -> None:
-    subprocess.run(["tar", *arguments], check=True)
+def _tar(*arguments: str | Path) -> None:
+    """Run tar in the directory that the last argument names."""
+    subprocess.run(["tar", *arguments[:-1]], cwd=arguments[-1], check=True)
 
 
 def _deploy_build(host: Host, context: Path) -> None:
@@ -142,18 +178,8 @@ def _buildx_build(buildx: str, host: Host, context: Path) -> None:
     subprocess.run(command, env=environment, check=True, stdout=subprocess.DEVNULL)
 
 
-def _measure(host: Host, run: Callable[[], None]) -> _Seconds:
-    def now() -> _Seconds:
-        children = resource.getrusage(resource.RUSAGE_CHILDREN)
-        client = time.process_time() + children.ru_utime + children.ru_stime
-        agent = processor_seconds(host.pids()["agent"], children=True)
-        return _Seconds(time.monotonic(), client, agent)
-
-    before = now()
-    run()
-    return _Seconds(*(end - start for start, end in zip(before, now(), strict=True)))
-
-
 def _medians(samples: Iterable[_Seconds]) -> dict[str, float]:
     columns = zip(_Seconds._fields, zip(*samples, strict=True), strict=True)
-    return {name: round(statistics.median(values), 2) for name, values in columns}
+    return {
+        name: round(statistics.median(values), 2) for name, values in columns if any(values)
+    }

@@ -237,8 +237,10 @@ def _add_dashboard_flags(parser: argparse.ArgumentParser) -> None:
 
 def _add_deploy_flags(parser: argparse.ArgumentParser) -> None:
     parser.description = deploy.__doc__
-    parser.add_argument("--files", type=partial(_number_in, range(1, 100_001)), default=5000)
-    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
+    size = partial(_number_in, range(1, 100_001))
+    parser.add_argument("--files", nargs="+", type=size, default=[5000, 50_000])
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=3)
+    parser.add_argument("--commit", action="append", default=[])
 
 
 def _add_rounds(add_parser: Callable[[str], argparse.ArgumentParser], **rounds: int) -> None:
@@ -287,7 +289,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "ingress": lambda arguments: ingress.ingress(
         arguments.deploys, arguments.routes, arguments.websockets, arguments.rate
     ),
-    "deploy": lambda arguments: deploy.deploy(arguments.files, arguments.rounds),
+    "deploy": lambda arguments: deploy.deploy(
+        arguments.files, arguments.rounds, arguments.commit
+    ),
     "git": lambda arguments: git.git(arguments.rounds, arguments.branches),
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "release": lambda arguments: release.release(

@@ -3,6 +3,10 @@
 The project has many small files and default settings. Times are seconds since the command was
 started. The only requests are the probe's, which go through the ingress while the service is
 updated and tell which replica serves which version.
+
+Each number of `--files` has a sandbox of its own. `--commit` adds an earlier Shoal, with the
+first number. `new_layers` are those that the image before lacks, and `worker_megabytes` is all
+that a worker has received from the network during the deploy.
 """
 
 import asyncio
@@ -18,11 +22,12 @@ from typing import Any
 
 import aiohttp
 
-from scripts.benchmarks.host import TIMEOUT, Host, sandbox
+from scripts.benchmarks.host import MEGABYTE, TIMEOUT, Host, sandbox
 from scripts.benchmarks.ingress_load import ask
 from scripts.benchmarks.processor_time import processor_seconds
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.http_client import public_tls_context
+from tests.upgrade.versions import TODAY, Version, earlier
 
 _REPLICAS = 3
 _APP, _DOMAIN = "shop", "shop.test"
@@ -43,17 +48,35 @@ printf 'Connection: close\\r\\nContent-Length: 17\\r\\n\\r\\n%04d %.12s' {versio
 _SERVICE = {"build": ".", "x-shoal-domain": f"{_DOMAIN}:80", "deploy": {"replicas": _REPLICAS}}
 
 
-def deploy(files: int, rounds: int) -> dict[str, Any]:
+def deploy(sizes: Sequence[int], rounds: int, commits: Sequence[str]) -> dict[str, Any]:
+    """Return the results by number of files, and the ratios of the times until all serve."""
+    first, *others = results = [_deploys(TODAY, files, rounds) for files in sizes]
+
+    def ratio(result: dict[str, Any], to: dict[str, Any]) -> float:
+        return float(round(result["all_serve_seconds"] / to["all_serve_seconds"], 2))
+
+    found: dict[str, Any] = {"shoal": results}
+    for commit in commits:
+        with earlier(commit) as release:
+            found[commit] = _deploys(release, sizes[0], rounds)
+        found[f"ratio_to_{commit}"] = ratio(first, found[commit])
+    for other in others:
+        found[f"ratio_{other['files']}_to_{sizes[0]}"] = ratio(other, first)
+    return found
+
+
+def _deploys(release: Version, files: int, rounds: int) -> dict[str, Any]:
     """Return the medians of the rounds, and the timeline of the round in the middle."""
-    with sandbox(1, _REPLICAS - 1) as hosts, TemporaryDirectory() as directory:
+    cluster = sandbox(1, _REPLICAS - 1, str(release.python), images=("demo-sleep-1",))
+    with cluster as hosts, TemporaryDirectory() as directory:
         project = Path(directory) / _APP
         _write_project(project, files)
-        results = asyncio.run(_measure(hosts, project, rounds))
+        results = asyncio.run(_measure(release.shoal, hosts, project, rounds))
     results.sort(key=lambda result: result["all_serve_seconds"])
     medians = {
         key: round(statistics.median(result[key] for result in results), 2)
         for key in results[0]
-        if key.endswith("_seconds")
+        if key.endswith(("_seconds", "_layers", "_megabytes"))
     }
     return {
         "files": files,
@@ -74,17 +97,20 @@ def _write_project(project: Path, files: int) -> None:
         file.write_bytes(os.urandom(1000))
 
 
-async def _measure(hosts: list[Host], project: Path, rounds: int) -> list[dict[str, Any]]:
+async def _measure(
+    shoal: Path, hosts: list[Host], project: Path, rounds: int
+) -> list[dict[str, Any]]:
     await hosts[0].checked_shoal("ingress", "on", "--traefik", "host")
     authority = project.with_name("ca.pem")
     authority.write_text(await hosts[0].checked_shoal("ingress", "ca"))
-    await _Round(hosts, project, 0).command()
+    await _Round(shoal, hosts, project, 0).command()
+    await asyncio.to_thread(os.sync)  # or a round would write the first deploy's files
     results = []
     connector = aiohttp.TCPConnector(ssl=public_tls_context(str(authority)))
     async with aiohttp.ClientSession(connector=connector) as session:
         for version in range(1, rounds + 1):
             async with asyncio.timeout(TIMEOUT):
-                results.append(await _Round(hosts, project, version).measure(session))
+                results.append(await _Round(shoal, hosts, project, version).measure(session))
             print(*results[-1]["timeline"], "", sep="\n", file=sys.stderr)
     return results
 
@@ -92,8 +118,9 @@ async def _measure(hosts: list[Host], project: Path, rounds: int) -> list[dict[s
 class _Round:
     """One deploy: the lines of the command, and the answers that the probe got."""
 
-    def __init__(self, hosts: Sequence[Host], project: Path, version: int) -> None:
+    def __init__(self, shoal: Path, hosts: Sequence[Host], project: Path, version: int) -> None:
         self._hosts, self._project, self._version = hosts, project, version
+        self._shoal = shoal
         self._began = 0.0
         self._is_built = asyncio.Event()
         self._lines: list[tuple[float, str]] = []
@@ -110,7 +137,7 @@ class _Round:
         page.write_text(_PAGE.format(version=self._version))
         self._began = SystemClock().now().timestamp()
         process = await asyncio.create_subprocess_exec(
-            *(str(Path(sys.executable).with_name("shoal")), "deploy", "--no-canary"),
+            *(str(self._shoal), "deploy", "--no-canary"),
             cwd=self._project,
             env={"PATH": os.environ["PATH"], "DOCKER_HOST": f"unix://{self._hosts[0].socket}"},
             stdout=asyncio.subprocess.PIPE,
@@ -143,7 +170,19 @@ class _Round:
             found[f"{daemon}s"] = sum(processor_seconds(pid, children=True) for pid in pids)
         return found
 
+    def _layers(self) -> set[str]:
+        host = self._hosts[0]
+        image = host.ask("GET", f"/services/{_APP}_web")["Spec"]["TaskTemplate"][
+            "ContainerSpec"
+        ]
+        return set(host.ask("GET", f"/images/{image['Image']}/json")["RootFS"]["Layers"])
+
+    def _worker_bytes(self) -> int:
+        devices = Path(f"/proc/{self._hosts[-1].pids()['agent']}/net/dev").read_text()
+        return int(devices.partition(" eth0:")[2].split()[0])
+
     async def measure(self, session: aiohttp.ClientSession) -> dict[str, Any]:
+        layers, received = self._layers(), self._worker_bytes()
         before = self._processor_seconds()
         async with asyncio.TaskGroup() as group:
             probe = group.create_task(self._probe(session))
@@ -167,6 +206,9 @@ class _Round:
             "build_seconds": built - started,
             "command_seconds": ended,
             **{f"{name}_processor_seconds": after[name] - before[name] for name in after},
+            "all_layers": len(self._layers()),
+            "new_layers": len(self._layers() - layers),
+            "worker_megabytes": (self._worker_bytes() - received) / MEGABYTE,
             "failed_requests": self._failures,
             "timeline": [f"{at:5.2f} {text}" for at, text in sorted(timeline) if text],
         }
