@@ -62,7 +62,6 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
         path: from the root of its tree.
         kind: `file` or `dir`.
         digest: the content hash, excluding its name and hard links; see `combined_digest`.
-        selected: the paths below a directory that are copied; None: all.
         entries: the source itself, then what is copied below it: sorted by name in each
             directory, and a directory directly before its contents.
     """
@@ -70,7 +69,6 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     kind: str
     digest: str
-    selected: frozenset[str] | None = None
     entries: Sequence[Entry] = ()
 
     @property
@@ -158,6 +156,8 @@ def find_path(
 ) -> Source:
     """Return the file or directory at a literal path. Files that are `known` are not read.
 
+    `selected` has the paths below a directory that are wanted; None: all.
+
     Raises:
         NotFound: the path does not exist.
         InvalidArgument: it is neither a file nor a directory.
@@ -179,7 +179,6 @@ def find_path(
             path=path,
             kind="dir" if stat.S_ISDIR(mode) else "file",
             digest=_digest(tree.entries),
-            selected=selected,
             entries=tree.entries,
         )
     finally:

@@ -15,7 +15,7 @@ from pathlib import Path
 from agent.build.builder.known_files import ContextDigests
 from agent.build.builder.source_reader import Origin
 from agent.build.builder.sources import read_file
-from agent.build.buildkit.file_lists import SECOND, check_tree, unchanged_paths
+from agent.build.buildkit.file_lists import SECOND, changed_paths, check_tree
 from agent.build.buildkit.file_sync import Chunk, FileTransfer
 from agent.disk import state_files
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -82,19 +82,20 @@ class _Update:
         self._root = str(root)
         self._digests = ContextDigests(_digests_file(root))
         self._begun: set[str] = set()
-        kept = unchanged_paths(before, now)
-        old = [file for file in before if file.path not in kept and _is_copied(file)]
-        new = {n: f for n, f in enumerate(now) if f.path not in kept and _is_copied(f)}
+        changed = changed_paths(before, now)
+        old = [file for file in before if file.path in changed and _is_copied(file)]
+        new = {n: f for n, f in enumerate(now) if f.path in changed and _is_copied(f)}
+        staying = _directories_of(old) & _directories_of(new.values())
+        touched = changed | {path.rpartition("/")[0] for path in changed}
         self.wanted = {n: file for n, file in new.items() if file.is_regular and file.size}
         self._links = [file for file in new.values() if file.is_hard_link]
-        touched = {file.path.rpartition("/")[0] for file in (*old, *new.values())}
-        same = {file for file in before if file.is_directory and file.path not in touched}
-        self._directories = [file for file in now if file.is_directory and file not in same]
+        self._directories = [file for file in now if file.path in touched and file.is_directory]
         for file in reversed(old):
-            (os.rmdir if file.is_directory else os.unlink)(f"{self._root}/{file.path}")
-            self._digests.forget(*_split(file.path))
+            if file.path not in staying:
+                (os.rmdir if file.is_directory else os.unlink)(f"{self._root}/{file.path}")
+                self._digests.forget(*_split(file.path))
         for number, file in new.items():
-            if number not in self.wanted and not file.is_hard_link:
+            if not (number in self.wanted or file.is_hard_link or file.path in staying):
                 self._create(file)
 
     def _create(self, file: ListedFile) -> None:
@@ -142,6 +143,10 @@ def _check_size(size: int) -> None:
 
 def _is_copied(file: ListedFile) -> bool:
     return not file.mode & go_file_mode.SOCKET  # a socket is useless in an image
+
+
+def _directories_of(files: Iterable[ListedFile]) -> set[str]:
+    return {file.path for file in files if file.is_directory}
 
 
 def _split(path: str) -> tuple[bytes, bytes]:

@@ -18,10 +18,10 @@ def check_tree(files: Sequence[ListedFile]) -> None:
     directories, seen = {""}, dict[str, ListedFile]()
     for file in files:
         path = file.path
-        name = path.rpartition("/")[2]
+        parent, slash, name = path.rpartition("/")
         if name in {"", ".", ".."} or "\0" in path + file.link or path in seen:
             raise InvalidArgument(f"the client lists an invalid or repeated path: {path!r}")
-        if path.removesuffix(name) not in directories:
+        if parent + slash not in directories:
             raise InvalidArgument(f"the client lists {path!r}, but not its directory before it")
         if file.mode & go_file_mode.DEVICE:
             raise InvalidArgument(f"{path} is a device: it cannot be part of a build context")
@@ -46,14 +46,8 @@ def unverified_paths(files: Sequence[ListedFile]) -> set[str]:
     return {file.path for file in unknown if is_small or not file.modified % SECOND}
 
 
-def unchanged_paths(before: Sequence[ListedFile], now: Sequence[ListedFile]) -> set[str]:
-    """Return the paths that can stay as they are, apart from the attributes of directories."""
-    directories = {file.path for file in before if file.is_directory}
-    known, unverified = set(before), unverified_paths(now)
-    kept = {
-        file.path
-        for file in now
-        if (file.path in directories if file.is_directory else file in known)
-    } - unverified
-    links = [file for file in now if file.link and file.is_hard_link]
-    return kept - {file.path for file in links if file.link not in kept}
+def changed_paths(before: Sequence[ListedFile], now: Sequence[ListedFile]) -> set[str]:
+    """Return the paths that are new, gone or may differ, with the hard links to them."""
+    changed = {file.path for file in set(before).symmetric_difference(now)}
+    changed |= unverified_paths(now)
+    return changed | {file.path for file in now if file.link in changed and file.is_hard_link}

@@ -77,7 +77,8 @@ class KeptContexts:
         root, file = directory / "tree", directory / "listing"
         files = await transfer.read_list()
         before = await asyncio.to_thread(_read_listing, file) if self._use_cache else []
-        if not before or before != files or await asyncio.to_thread(unverified_paths, files):
+        unverified = await asyncio.to_thread(unverified_paths, files)
+        if not before or before != files or unverified:
             await self._caches.trim(LOCAL_SOURCE, _MAX_COPIES, _MAX_AGE)
             async with self._caches.changing(directory):
                 await update_copy(root, before, files, transfer, on_received)

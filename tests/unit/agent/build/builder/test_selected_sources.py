@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from agent.build.builder.selected_sources import find_sources, find_with_parents
+from agent.build.builder.sources import Source
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.dockerignore import IgnorePatterns
 
@@ -23,9 +24,9 @@ def tree(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def shown(root: Path, paths: frozenset[str] | None) -> list[str]:
+def shown(source: Source) -> list[str]:
     """Return the selected paths, without non-empty directories."""
-    chosen = sorted(paths or ())
+    chosen = sorted(entry.path for entry in source.entries[1:])
     return [p for p in chosen if not any(q.startswith(f"{p}/") for q in chosen)]
 
 
@@ -48,7 +49,7 @@ def test_exclude_patterns_filter_sources(
 ) -> None:
     (tree / "out").unlink()
     sources = find_sources(tree, wanted, IgnorePatterns(excluded))
-    assert {source.path: shown(tree, source.selected) for source in sources} == found
+    assert {source.path: shown(source) for source in sources} == found
 
 
 @pytest.mark.parametrize(
@@ -68,7 +69,7 @@ def test_parents_keeps_directories_below_pivot(
     tree: Path, wanted: str, excluded: list[str], found: dict[str, list[str]]
 ) -> None:
     sources = find_with_parents(tree, wanted, IgnorePatterns(excluded))
-    assert {source.path: shown(tree, source.selected) for source in sources} == found
+    assert {source.path: shown(source) for source in sources} == found
 
 
 def test_digest_covers_only_selected_files(tree: Path) -> None:
