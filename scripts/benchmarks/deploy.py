@@ -22,7 +22,7 @@ from typing import Any
 
 import aiohttp
 
-from scripts.benchmarks.host import MEGABYTE, TIMEOUT, Host, sandbox
+from scripts.benchmarks.host import MEGABYTE, ROOT, TIMEOUT, Host, sandbox
 from scripts.benchmarks.ingress_load import ask
 from scripts.benchmarks.processor_time import processor_seconds
 from shoal.common.clock import SystemClock
@@ -58,6 +58,7 @@ def deploy(sizes: Sequence[int], rounds: int, commits: Sequence[str]) -> dict[st
     found: dict[str, Any] = {"shoal": results}
     for commit in commits:
         with earlier(commit) as release:
+            (release.python.parents[1] / "tools").symlink_to(ROOT / ".venv/tools")  # Traefik
             found[commit] = _deploys(release, sizes[0], rounds)
         found[f"ratio_to_{commit}"] = ratio(first, found[commit])
     for other in others:
