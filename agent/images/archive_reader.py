@@ -173,7 +173,7 @@ class DecompressingWriter:
         self._left -= len(plain)
         if self._left < 0:
             raise ResourceExhausted(f"the archive is larger than {self._limit} bytes")
-        if plain.strip(b"\0"):
+        if plain != bytes(len(plain)):
             self._target.write(plain)
         else:  # leave a hole: some archives end in gigabytes of zeros
             self._target.seek(len(plain), os.SEEK_CUR)

@@ -33,6 +33,7 @@ from shoal.model.errors import InvalidArgument
 _GIB = 1 << 30
 _GZIP = b"\x1f\x8b"
 _PROGRESS_SECONDS = 1.0
+_SYNC_SECONDS = 2.0
 
 OnLayer = Callable[[Descriptor, int], None]  # with the bytes that are unpacked
 
@@ -129,10 +130,23 @@ class LayerStore:
 
         It takes no slot, so that a slow sender holds up nobody else.
         """
+        unpacked = asyncio.Future[tuple[str, LayerFiles]]()
+
+        async def unpack() -> None:
+            unpacked.set_result(
+                await unpacker.unpack("the archive", content.fileno(), target, write)
+            )
+
+        async def sync_meanwhile() -> None:
+            """Keep the disk busy: the kernel would leave gigabytes for the last sync."""
+            while not (await asyncio.wait([unpacked], timeout=_SYNC_SECONDS))[0]:
+                await asyncio.to_thread(sync_file_system, self._root)
+
         await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
         with await open_in_thread(lambda: file.open("w+b")) as content:
             async with running_unpacker(self._limits) as unpacker:
-                return await unpacker.unpack("the archive", content.fileno(), target, write)
+                await run_concurrently((unpack(), sync_meanwhile()))
+        return unpacked.result()
 
     def add_recipes(self, recipes: Mapping[str, str]) -> None:
         """Record the recipe of each layer. A power cut may lose it, which only costs time."""

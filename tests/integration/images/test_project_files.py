@@ -1,14 +1,17 @@
 """Uploaded project files are stored as an untagged image."""
 
 import asyncio
+import errno
 import gzip
 import subprocess
 import tarfile
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from agent.images import layers
 from agent.images.new_image import ImageMaker
 from agent.images.project_files import holds_project_files, store_files, unpacked_files
 from agent.images.settings import ImageSettings
@@ -103,6 +106,20 @@ async def test_files_are_unpacked_while_they_arrive(store: ImageStore, tmp_path:
         assert (files / "rest").read_bytes() == rest
     [layer] = store.find(name).layers
     assert sha(store.blob_path(layer).read_bytes()) == layer
+
+
+async def test_failed_sync_during_an_upload_leaves_nothing(
+    store: ImageStore, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def body() -> AsyncIterator[bytes]:
+        yield ARCHIVE[:700]
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(layers, "_SYNC_SECONDS", 0)
+    monkeypatch.setattr(layers, "sync_file_system", Mock(side_effect=OSError(errno.ENOSPC, "")))
+    with pytest.raises(ResourceExhausted, match="no room for the project's files"):
+        await store_files(ImageMaker(store, SystemClock()), NAME, body())
+    assert (store.list(), stored_files(tmp_path / "images")) == ((), [])
 
 
 async def test_broken_connection_leaves_nothing(store: ImageStore, tmp_path: Path) -> None:
