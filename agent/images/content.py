@@ -1,8 +1,10 @@
 """The content of images on disk: blobs and unpacked layers, and deleting unused ones."""
 
 import asyncio
+import sys
 import tempfile
 from collections.abc import Iterable
+from functools import lru_cache
 from pathlib import Path
 
 from agent.disk.state_files import empty
@@ -18,6 +20,8 @@ from agent.images.settings import ImageSettings
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument
 
+_KEPT_MANIFESTS = 1000
+
 
 class ImageContent:
     """Stores blobs and layers by digest; `ImageStore` handles names, records and locking."""
@@ -29,6 +33,8 @@ class ImageContent:
             root / "layers", self.tmp, self.blobs, settings.layers, settings.parallel_layers
         )
         self.leases = Leases()
+        # Each removal goes through the manifests of all images, which share most layers.
+        self._blobs_of = lru_cache(_KEPT_MANIFESTS)(self._read_blobs_of)
 
     def prepare(self) -> None:
         """Create the directories, and delete unfinished work. Blocking."""
@@ -91,5 +97,8 @@ class ImageContent:
     def digests_of(self, record: ImageRecord, image: Image) -> set[str]:
         """Return the digests of an image's blobs, and its diff ids."""
         present = filter(self.blobs.has, record.manifests)  # older versions keep only one
-        blobs = {layer.digest for digest in present for layer in self.manifest(digest).layers}
+        blobs = {blob for digest in present for blob in self._blobs_of(digest)}
         return {*record.manifests, record.id, *record.indexes, *blobs, *image.layers}
+
+    def _read_blobs_of(self, manifest: str) -> tuple[str, ...]:
+        return tuple(sys.intern(layer.digest) for layer in self.manifest(manifest).layers)
