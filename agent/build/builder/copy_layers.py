@@ -28,7 +28,7 @@ from shoal.model.errors import ResourceExhausted
 _PROGRAM = Path(copy_program.__file__)
 _FOR_PROGRAM = attrgetter(*copy_program.Member._fields)
 _FOR_RECIPE = attrgetter(
-    "path", "mode", "uid", "gid", "modified", "content", "link", "attributes"
+    "path", "mode", "uid", "gid", "modified", "size", "content", "link", "attributes"
 )
 _FORMAT = 1
 """Increment it when the same members produce a different layer."""
@@ -129,7 +129,7 @@ async def _run(root: Path, copy: Copy, jobs: Sequence[_Job]) -> tuple[str, ...]:
         items: dict[int, int] = {}
 
         def prepare() -> None:
-            for number in {member.item for *_, members in jobs for member in members} - {-1}:
+            for number in {m.item for *_, members in jobs for m in members if m.size}:
                 item, flags = copy.items[number], os.O_RDONLY | os.O_NONBLOCK | os.O_NOATIME
                 items[number] = open_inside(item.root, f"/{item.source.path}", flags)
                 stack.callback(os.close, items[number])

@@ -8,22 +8,25 @@ resolved here, as if it were the root directory.
 import os
 import posixpath
 import stat
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cache
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
-from agent.build.builder.copy_program import kept_attributes
+from agent.build.builder.copy_program import KEPT_ATTRIBUTES
 from agent.build.builder.sources import Entry, Source
-from agent.runtime.oci.rootfs import open_inside, open_without_symlinks
+from agent.runtime.oci.rootfs import open_without_symlinks
 from shoal.model.dockerfile.file_modes import FileMode
 from shoal.model.errors import InvalidArgument
 
-_MAX_LINKS = 255
+_MAX_LINKS = 40
 _MAX_PATH = 4096
+_DROPPED_ATTRIBUTES = "user.overlay."
 _OPAQUE = ".wh..wh..opq"
+
+_Attributes = tuple[tuple[str, bytes], ...]
 
 
 class CopyItem(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,12 +61,12 @@ class Member(msgspec.Struct, frozen=True, gc=False):
 
     Attributes:
         path: in the image, without a `/` in front.
-        content: identifies the content, link target and extended attributes of its source.
-        item: the number of the item that it is read from; -1: none.
+        content: the digest of a regular file, or the target of a symbolic link.
+        item: the number of the item that it comes from; -1: none.
         source: its path below that item's source.
         inode: as in `Entry`.
+        attributes: its extended attributes.
         link: the path of an earlier member, of which it is a hard link.
-        attributes: extended attributes that a directory of the image has already.
     """
 
     path: str
@@ -76,8 +79,8 @@ class Member(msgspec.Struct, frozen=True, gc=False):
     item: int = -1
     source: str = ""
     inode: int = 0
+    attributes: _Attributes = ()
     link: str = ""
-    attributes: tuple[tuple[str, bytes], ...] = ()
 
 
 def plan_copy(root: Path, copy: Copy, now: int, latest: int | None = None) -> list[Member]:
@@ -140,14 +143,22 @@ class _Plan:
             self.members[target] = self._member(target, number, source.entries[0])
 
     def _member(self, path: str, number: int, entry: Entry) -> Member:
-        _, uid, gid, content = entry.record.split(b"\0", 3)
-        owner, mode = self._copy.owner or (int(uid), int(gid)), entry.mode
-        if stat.S_ISREG(mode) or stat.S_ISDIR(mode):
-            mode = self._new_mode(mode)
-        elif stat.S_ISCHR(mode) or stat.S_ISBLK(mode):
+        # Mode, uid and gid; "2", name and value of each attribute; then "2", size and digest
+        # of a regular file, or "1" and the target of a link. Each field ends with a NUL.
+        fields, mode, kind = entry.record.split(b"\0"), entry.mode, stat.S_IFMT(entry.mode)
+        uid, gid = self._copy.owner or (int(fields[1]), int(fields[2]))
+        content, attributes = fields[-2], []
+        if kind == stat.S_IFREG:
+            mode, attributes = self._new_mode(mode), fields[3:-4]
+        elif kind == stat.S_IFDIR:
+            mode, content, attributes = self._new_mode(mode), b"", fields[3:-1]
+        elif kind in (stat.S_IFCHR, stat.S_IFBLK):
             raise InvalidArgument(f"{posixpath.basename(path)!r} is a device node")
-        origin = (entry.size, content, number, entry.path, entry.inode)
-        return Member(path, mode, *owner, entry.modified, *origin)
+        return Member(
+            *(path, mode, uid, gid, entry.modified, entry.size, content, number, entry.path),
+            entry.inode,
+            _attributes_in(attributes) if attributes else (),
+        )
 
     def _put(self, member: Member) -> bool:
         """Add a member. Return False if it is a directory that merges with an existing one."""
@@ -155,7 +166,8 @@ class _Plan:
         present = self._kind(path)
         if present == stat.S_IFDIR and is_directory:
             known = self.members.get(path) or self._directory_in_image(path)
-            self.members[path] = replace(member, attributes=self._attributes_of(known))
+            attributes = _kept([*known.attributes, *member.attributes])
+            self.members[path] = replace(member, attributes=attributes)
             return False
         if present == stat.S_IFDIR:
             self._remove_directory(path)
@@ -165,18 +177,6 @@ class _Plan:
             self._listings[path] = {}
         self.members[path] = member
         return True
-
-    def _attributes_of(self, directory: Member) -> tuple[tuple[str, bytes], ...]:
-        """Return the extended attributes of a directory that another is merged into."""
-        if not directory.content:
-            return directory.attributes
-        item = self._copy.items[directory.item]
-        path = f"/{item.source.path}/{directory.source}"
-        descriptor = open_inside(item.root, path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            return tuple({**dict(directory.attributes), **kept_attributes(descriptor)}.items())
-        finally:
-            os.close(descriptor)
 
     def _remove_directory(self, path: str) -> None:
         if self._copy.is_buildkit or not path:
@@ -241,11 +241,9 @@ class _Plan:
         return found
 
     def _link_target(self, path: str) -> str:
-        root = self._root
         if (member := self.members.get(path)) is not None:
-            item = self._copy.items[member.item]
-            root, path = item.root, f"{item.source.path}/{member.source}"
-        descriptor = open_inside(root, f"/{path}", os.O_PATH | os.O_NOFOLLOW)
+            return os.fsdecode(member.content)
+        descriptor = open_without_symlinks(self._root, path, os.O_PATH | os.O_NOFOLLOW)
         try:
             return os.readlink("", dir_fd=descriptor)
         finally:
@@ -274,14 +272,29 @@ class _Plan:
     def _directory_in_image(self, path: str) -> Member:
         descriptor = self._open(path)
         try:
-            status, attributes = os.fstat(descriptor), kept_attributes(descriptor)
+            status, names = os.fstat(descriptor), os.listxattr(descriptor)
+            attributes = _kept((name, os.getxattr(descriptor, name)) for name in names)
         finally:
             os.close(descriptor)
         facts = (status.st_mode, status.st_uid, status.st_gid, int(status.st_mtime))
-        return Member(path, *facts, attributes=tuple(attributes.items()))
+        return Member(path, *facts, attributes=attributes)
 
     def _open(self, directory: str) -> int:
         return open_without_symlinks(self._root, directory or ".", os.O_RDONLY | os.O_DIRECTORY)
+
+
+def _attributes_in(fields: Sequence[bytes]) -> _Attributes:
+    pairs = zip(fields[1::3], fields[2::3], strict=True)
+    return _kept((os.fsdecode(name), bytes.fromhex(value.decode())) for name, value in pairs)
+
+
+def _kept(attributes: Iterable[tuple[str, bytes]]) -> _Attributes:
+    """Return the extended attributes that belong into a layer; of one name, the last."""
+    return tuple(
+        (name, value)
+        for name, value in sorted(dict(attributes).items())
+        if name.startswith(KEPT_ATTRIBUTES) and not name.startswith(_DROPPED_ATTRIBUTES)
+    )
 
 
 def _kind_of(entry: os.DirEntry[str]) -> int:

@@ -22,9 +22,8 @@ import shutil
 import stat
 import sys
 import tarfile
-from collections import namedtuple
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final, NoReturn
+from typing import Any, Final, NamedTuple, NoReturn
 
 from agent.disk.confinement import confine
 from agent.disk.tar_headers import plain_file_header
@@ -34,8 +33,8 @@ _FILE: Final = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_NOATIME | os.O
 _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
 _CHUNK: Final = 1 << 18
 _ZEROS: Final = bytes(_CHUNK)
+_PAGE_OF_ZEROS: Final = bytes(4096)
 KEPT_ATTRIBUTES: Final = ("user.", "security.capability")
-_DROPPED_ATTRIBUTES: Final = "user.overlay."
 _TAR_TYPES: Final = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,
@@ -43,21 +42,25 @@ _TAR_TYPES: Final = {
     stat.S_IFIFO: tarfile.FIFOTYPE,
 }
 
-Member = namedtuple("Member", "path mode uid gid modified size item source link attributes")
-"""The fields of `copy_plan.Member` that this program needs."""
 
+class Member(NamedTuple):
+    """The fields of `copy_plan.Member` that this program needs."""
 
-def kept_attributes(descriptor: int) -> dict[str, bytes]:
-    """Return the extended attributes of an open file that belong into a layer."""
-    return {
-        name: os.getxattr(descriptor, name)
-        for name in sorted(os.listxattr(descriptor))
-        if name.startswith(KEPT_ATTRIBUTES) and not name.startswith(_DROPPED_ATTRIBUTES)
-    }
+    path: str
+    mode: int
+    uid: int
+    gid: int
+    modified: int
+    size: int
+    content: bytes
+    item: int
+    source: str
+    attributes: tuple[tuple[str, bytes], ...]
+    link: str
 
 
 class Sources:
-    """Opens the members' sources; `items` has the descriptor of each item's own."""
+    """Opens the sources of regular files; `items` has the descriptor of each item's own."""
 
     def __init__(self, items: Mapping[int, int]) -> None:
         self._items = items
@@ -67,23 +70,13 @@ class Sources:
     def open(self, member: Member) -> int:
         if not member.source:
             return os.dup(self._items[member.item])
-        name = self._enter(member)
-        return os.open(name, _FILE, dir_fd=self._directory)
-
-    def link_target(self, member: Member) -> str:
-        name = self._enter(member)
-        return os.readlink(name, dir_fd=self._directory)
-
-    def _enter(self, member: Member) -> str:
-        """Open the directory of a member's source, and return its name in there."""
-        name: str
         parent, _, name = member.source.rpartition("/")
         if (member.item, parent) != self._place:
             self._change_to(os.dup(self._items[member.item]))
             for part in filter(None, parent.split("/")):
                 self._change_to(os.open(part, _DIRECTORY, dir_fd=self._directory))
             self._place = (member.item, parent)
-        return name
+        return os.open(name, _FILE, dir_fd=self._directory)
 
     def _change_to(self, directory: int) -> None:
         os.close(self._directory)
@@ -94,45 +87,46 @@ class Archive:
     """A tar file that is hashed as it is written."""
 
     def __init__(self, path: str) -> None:
-        self._file = open(path, "xb", buffering=_CHUNK)  # noqa: SIM115 - `finish` closes it
+        self._file = _create(path, 0o600)
         self._digest = hashlib.sha256()
-        self._size = 0
+        self._waiting = bytearray()
+        self._written = 0
 
-    def add_header(self, member: Member, attributes: Mapping[str, bytes], target: str) -> None:
-        """Begin a member; `target` is that of a symbolic link."""
-        path, mode, uid, gid, modified, size = member[:6]
-        self._pad(tarfile.BLOCKSIZE)
-        is_plain = stat.S_ISREG(mode) and not (member.link or attributes)
-        if is_plain and (plain := plain_file_header(path, mode, uid, gid, size, modified)):
-            self.write(plain)
-            return
-        header = tarfile.TarInfo(path)
-        header.type = tarfile.LNKTYPE if member.link else _TAR_TYPES[stat.S_IFMT(mode)]
-        header.mode, header.uid, header.gid, header.mtime = mode, uid, gid, modified
-        header.size, header.linkname = 0 if member.link else size, member.link or target
-        header.pax_headers = {
-            f"SCHILY.xattr.{name}": os.fsdecode(value) for name, value in attributes.items()
-        }
-        self.write(header.tobuf(tarfile.PAX_FORMAT))
+    def add_header(self, member: Member) -> None:
+        path, mode, uid, gid, modified, size, content, _, _, attributes, link = member
+        is_plain = stat.S_ISREG(mode) and not (link or attributes)
+        if not (header := is_plain and plain_file_header(path, mode, uid, gid, size, modified)):
+            info = tarfile.TarInfo(path)
+            info.type = tarfile.LNKTYPE if link else _TAR_TYPES[stat.S_IFMT(mode)]
+            info.mode, info.uid, info.gid, info.mtime = mode, uid, gid, modified
+            info.size = 0 if link else size
+            info.linkname = os.fsdecode(content) if info.issym() else link
+            info.pax_headers = {f"SCHILY.xattr.{n}": os.fsdecode(v) for n, v in attributes}
+            header = info.tobuf(tarfile.PAX_FORMAT)
+        self.write(self._padding(tarfile.BLOCKSIZE) + header)
 
     def write(self, data: bytes) -> None:
-        self._digest.update(data)
-        self._size += len(data)
-        if data == _ZEROS:
-            self._file.seek(len(data), os.SEEK_CUR)
-        else:
-            self._file.write(data)
+        self._waiting += data
+        if len(self._waiting) >= _CHUNK:
+            self._flush()
 
     def finish(self) -> str:
         """End the archive, and return its digest."""
-        self._pad(tarfile.BLOCKSIZE)
-        self.write(bytes(2 * tarfile.BLOCKSIZE))
-        self._pad(tarfile.RECORDSIZE)
-        self._file.close()
+        self.write(self._padding(tarfile.BLOCKSIZE) + bytes(2 * tarfile.BLOCKSIZE))
+        self.write(self._padding(tarfile.RECORDSIZE))
+        self._flush()
+        os.ftruncate(self._file, self._written)
+        os.close(self._file)
         return f"sha256:{self._digest.hexdigest()}"
 
-    def _pad(self, block: int) -> None:
-        self.write(bytes(-self._size % block))
+    def _padding(self, block: int) -> bytes:
+        return bytes(-(self._written + len(self._waiting)) % block)
+
+    def _flush(self) -> None:
+        self._digest.update(self._waiting)
+        _write_at(self._file, self._waiting, self._written)
+        self._written += len(self._waiting)
+        self._waiting.clear()
 
 
 class Writer:
@@ -142,65 +136,54 @@ class Writer:
         self._sources = sources
         self._directory = directory
         self._archive = archive
-        self._directories: list[tuple[Member, dict[str, bytes]]] = []
+        self._directories: list[Member] = []
 
     def add(self, member: Member) -> None:
-        can_open = stat.S_ISREG(member.mode) or stat.S_ISDIR(member.mode)
-        has_source = can_open and member.item >= 0
-        source = self._sources.open(member) if has_source else -1
-        try:
-            attributes = dict(member.attributes)
-            attributes |= kept_attributes(source) if has_source else {}
-            target = self._sources.link_target(member) if stat.S_ISLNK(member.mode) else ""
-            if self._archive is not None:
-                self._archive.add_header(member, attributes, target)
-            if stat.S_ISREG(member.mode) and not member.link:
-                self._add_file(member, attributes, source)
-            elif self._directory:
-                self._add_other(member, attributes, target)
-        finally:
-            if has_source:
-                os.close(source)
+        path = f"{self._directory}/{member.path}"
+        if self._archive is not None:
+            self._archive.add_header(member)
+        if stat.S_ISREG(member.mode) and not member.link:
+            file = _create(path, member.mode & 0o777) if self._directory else None
+            if member.size:
+                self._copy_content(member, file)
+            if file is not None:
+                _set_attributes(file, member)
+                os.close(file)
+        elif self._directory:
+            self._add_other(path, member)
 
     def finish(self) -> None:
         """Set the attributes of directories, last, because new entries change their times."""
-        for member, attributes in self._directories:
-            _set_attributes(f"{self._directory}/{member.path}", member, attributes)
+        for member in self._directories:
+            _set_attributes(f"{self._directory}/{member.path}", member)
 
-    def _add_file(self, member: Member, attributes: dict[str, bytes], source: int) -> None:
-        file = _create(f"{self._directory}/{member.path}") if self._directory else None
-        end = 0
-        try:
-            for at, chunk in _chunks(source, member, skips_holes=self._archive is None):
-                if self._archive is not None:
-                    self._archive.write(chunk)
-                if file is not None and chunk != _ZEROS:
-                    end = _write_at(file, chunk.rstrip(b"\0"), at)
+    def _copy_content(self, member: Member, file: int | None) -> None:
+        source, end = self._sources.open(member), 0
+        for at, chunk in _chunks(source, member, skips_holes=self._archive is None):
+            if self._archive is not None:
+                self._archive.write(chunk)
             if file is not None:
-                if end < member.size:  # zeros at the end of a piece were left as a hole
-                    os.ftruncate(file, member.size)
-                _set_attributes(file, member, attributes)
-        finally:
-            if file is not None:
-                os.close(file)
+                end = _write_at(file, chunk, at)
+        if file is not None and end < member.size:
+            os.ftruncate(file, member.size)
+        os.close(source)
 
-    def _add_other(self, member: Member, attributes: dict[str, bytes], target: str) -> None:
-        path = f"{self._directory}/{member.path}"
+    def _add_other(self, path: str, member: Member) -> None:
         if stat.S_ISDIR(member.mode):
             if not _remove_existing(path, keeps_directory=True):
                 os.mkdir(path, 0o700)
-            self._directories.append((member, attributes))
+            self._directories.append(member)
             return
         _remove_existing(path)
         if member.link:
             os.link(f"{self._directory}/{member.link}", path, follow_symlinks=False)
         elif stat.S_ISLNK(member.mode):
-            os.symlink(target, path)
+            os.symlink(member.content, path)
             os.lchown(path, member.uid, member.gid)
             os.utime(path, (member.modified, member.modified), follow_symlinks=False)
         else:
             os.mkfifo(path, 0o600)
-            _set_attributes(path, member, attributes)
+            _set_attributes(path, member)
 
 
 def _chunks(source: int, member: Member, *, skips_holes: bool) -> Iterator[tuple[int, bytes]]:
@@ -219,19 +202,21 @@ def _chunks(source: int, member: Member, *, skips_holes: bool) -> Iterator[tuple
         at += len(chunk)
 
 
-def _write_at(file: int, data: bytes, at: int) -> int:
-    """Write all of the data, and return the offset of its end."""
+def _write_at(file: int, data: bytes | bytearray, at: int) -> int:
+    """Write data, but leave a hole for many zeros at its end. Return where the writing ends."""
+    if data.endswith(_PAGE_OF_ZEROS):
+        data = b"" if data == _ZEROS else data.rstrip(b"\0")
     while (written := os.pwrite(file, data, at)) < len(data):
         data, at = data[written:], at + written
     return at + written
 
 
-def _create(path: str) -> int:
+def _create(path: str, mode: int) -> int:
     try:
-        return os.open(path, _NEW_FILE, 0o600)
+        return os.open(path, _NEW_FILE, mode)
     except FileExistsError:
         _remove_existing(path)
-        return os.open(path, _NEW_FILE, 0o600)
+        return os.open(path, _NEW_FILE, mode)
 
 
 def _remove_existing(path: str, *, keeps_directory: bool = False) -> bool:
@@ -246,11 +231,14 @@ def _remove_existing(path: str, *, keeps_directory: bool = False) -> bool:
     return False
 
 
-def _set_attributes(file: int | str, member: Member, attributes: Mapping[str, bytes]) -> None:
+def _set_attributes(file: int | str, member: Member) -> None:
     """The owner comes first, because `chown` clears set-user-ID bits and capabilities."""
-    os.chown(file, member.uid, member.gid)
-    os.chmod(file, stat.S_IMODE(member.mode))
-    for name, value in attributes.items():
+    status = os.stat(file)
+    if status.st_uid != member.uid or status.st_gid != member.gid:
+        os.chown(file, member.uid, member.gid)
+    if status.st_mode != member.mode:
+        os.chmod(file, stat.S_IMODE(member.mode))
+    for name, value in member.attributes:
         os.setxattr(file, name, value)
     os.utime(file, (member.modified, member.modified))
 
@@ -277,7 +265,8 @@ def _failure_of(error: OSError | ValueError) -> dict[str, str]:
 def main() -> NoReturn:
     """Chroot, run the jobs, and write the result as JSON.
 
-    Exits with `os._exit`, because exit handlers might need files outside the new root.
+    Exits with `os._exit`, because exit handlers might need files outside the new root. That
+    also closes what an error has left open.
     """
     items, jobs = marshal.loads(sys.stdin.buffer.read())  # noqa: S302 - the agent wrote it
     outcome: dict[str, Any]

@@ -2,10 +2,13 @@
 
 A path decides its layer, so a changed file leaves the other layers as they were. From the
 lowest up, there are layers for large and hard-linked files, layers for small files and whole
-small directories, and one for the large directories that the others share.
+small directories, and one for the large directories that the others share. That one also has
+the files directly in the outermost directory, if they are few: commands write their stamps and
+logs there, which then repeat no other layer.
 """
 
 import os
+import posixpath
 import stat
 import zlib
 from collections import Counter
@@ -44,10 +47,15 @@ def is_whiteout(member: Member) -> bool:
 def split(members: Sequence[Member]) -> list[Sequence[Member]]:
     """Return the members of each layer, lowest first. All lists are sorted by path."""
     weight = len(members) + sum(member.size for member in members) // _BYTES_PER_WEIGHT
-    files = sum(not stat.S_ISDIR(member.mode) for member in members)
-    if weight < _LARGE_COPY or files < 2 or any(map(is_whiteout, members)):
+    files = [member for member in members if not stat.S_ISDIR(member.mode)]
+    if weight < _LARGE_COPY or len(files) < 2 or any(map(is_whiteout, members)):
         return [members]
     weights, linked = _weights(members), {member.link for member in members}
+    on_top = {path for path, weight in weights.items() if weight > _LARGE_DIRECTORY}
+    outermost = posixpath.commonpath([files[0].path, files[-1].path])
+    loose = [file for file in files if file.path.rpartition("/")[0] == outermost]
+    if outermost in on_top and sum(map(_weight, loose)) <= _LARGE_DIRECTORY:
+        on_top.update(file.path for file in loose)
     directories: dict[str, Member] = {}
     small_directories: dict[str, int] = {}
     layers: list[dict[str, Member]] = [{} for _ in range(MAX_LAYERS)]
@@ -55,7 +63,7 @@ def split(members: Sequence[Member]) -> list[Sequence[Member]]:
         path, parent = member.path, member.path.rpartition("/")[0]
         if member.link or path in linked or member.size >= _LARGE_FILE_BYTES:
             number = _hash(member.link or path) % _APART
-        elif weights.get(path, 0) > _LARGE_DIRECTORY:
+        elif path in on_top:
             number = _TOP
         else:
             number = small_directories.get(parent) or _APART + _hash(path) % _SMALL
@@ -73,13 +81,16 @@ def split(members: Sequence[Member]) -> list[Sequence[Member]]:
 
 
 def _weights(members: Sequence[Member]) -> dict[str, int]:
-    """Return the weight of all that is below each directory, without large files' bytes."""
+    """Return the weight of all that is below each directory."""
     weights = Counter[str]()
     for member in reversed(members):
-        size = member.size if member.size < _LARGE_FILE_BYTES else 0
-        weight = weights.get(member.path, 0) + 1 + size // _BYTES_PER_WEIGHT
-        weights[member.path.rpartition("/")[0]] += weight
+        weights[member.path.rpartition("/")[0]] += weights.get(member.path, 0) + _weight(member)
     return weights
+
+
+def _weight(member: Member) -> int:
+    """Return a member's weight in its directory; a large file's bytes are elsewhere."""
+    return 1 + member.size // _BYTES_PER_WEIGHT if member.size < _LARGE_FILE_BYTES else 1
 
 
 def _hash(path: str) -> int:

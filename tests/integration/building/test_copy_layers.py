@@ -122,6 +122,10 @@ def large(tmp_path: Path) -> Path:
     files |= {f"flat/{n}": "" for n in range(200)}
     files |= {"src/1/video": "v" * (1 << 20), "src/2/link": "->../1", "src/3/empty/": ""}
     files |= {"src/4/gr\u00f6\udcdf": "x", f"src/5/{'long' * 50}/{'name' * 60}": "x"}
+    files |= {
+        "src/1/holes": "\0" * 600_000 + "x" + "\0" * 5000,
+        "src/1/zeros": "\0" * (1 << 18),
+    }
     root = write(tmp_path / "large", files)
     os.link(root / "src/6/60", root / "src/7/twin")
     os.mkfifo(root / "src/8/pipe")
@@ -185,6 +189,15 @@ async def test_copy_from_a_stage_reuses_its_layers(host: Host, large: Path) -> N
     async with mount_layers(host.directory / "stage", layers) as stage:
         second = await host.copy(None, stage.root, "app")
     assert (host.written, second.layers) == (0, first.layers)
+
+
+async def test_file_in_the_outermost_directory_repeats_only_the_top_layer(
+    host: Host, large: Path
+) -> None:
+    first = await host.copy(None, large)
+    (large / "stamp").write_text("1")
+    second = await host.copy(None, large)
+    assert (host.written, second.layers[:-1]) == (1, first.layers[:-1])
 
 
 async def test_layers_and_recipes_go_with_their_last_image(host: Host, large: Path) -> None:
