@@ -31,6 +31,7 @@ _BUILDKIT_COPIES = (
     "RUN --mount=source=src,target=/in cp -a /in /out",
 )
 _THROUGH_STAGE = "FROM scratch AS files\nCOPY . /\nFROM {base}\nCOPY --from=files /src /out"
+LAYERED_COPIES = (*_DIRECTORY_COPIES, _THROUGH_STAGE, _THROUGH_STAGE)
 
 
 class Project:
@@ -50,6 +51,15 @@ class Project:
             (root / name).write_text(self.word())
             (root / name).chmod(dice.choice((0o644, 0o600, 0o755)))
         self.file, self.second_file = (root / name for name in dice.sample(names, 2))
+
+    def add_many_files(self) -> list[Path]:
+        """Add enough files to `src` that its copy has several layers."""
+        names = [f"{n % 40}/{n}" for n in range(400)] + [f"flat/{n}" for n in range(200)]
+        files = [self.root / "src" / "many" / name for name in names]
+        for file in files:
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(self.word())
+        return files
 
     def word(self) -> str:
         return "".join(self.dice.choices("abcdefghijklmnopqrstuvwxyz", k=8))
@@ -136,6 +146,40 @@ def _capability(project: Project) -> Edit:
     return lambda: os.setxattr(project.file, "security.capability", CAPABILITY)
 
 
+def _copy_becomes_large(project: Project) -> Edit:
+    project.step = project.dice.choice(LAYERED_COPIES)
+    return project.add_many_files
+
+
+def _copy_becomes_small(project: Project) -> Edit:
+    _copy_becomes_large(project)()
+    return lambda: shutil.rmtree(project.root / "src" / "many")
+
+
+def _directory_becomes_small(project: Project) -> Edit:
+    project.step = project.dice.choice(LAYERED_COPIES)
+    files = project.add_many_files()
+    return lambda: [file.unlink() for file in files[-90:]]
+
+
+def _file_becomes_large(project: Project) -> Edit:
+    _copy_becomes_large(project)()
+    return lambda: project.file.write_text(project.word() * 200_000)
+
+
+def _in_large_copy(change: Change) -> Change:
+    """Return the change for a project with many files."""
+
+    def with_many_files(project: Project) -> Edit:
+        project.add_many_files()
+        edit = change(project)
+        if change in _OF_FILES.values():
+            project.step = project.dice.choice(LAYERED_COPIES)
+        return edit
+
+    return with_many_files
+
+
 def _dockerignore(project: Project) -> Edit:
     project.copy_files()
     file = project.root / ".dockerignore"
@@ -187,7 +231,7 @@ _TWO_STAGES = (
     "FROM scratch AS a\nCOPY other /file\nFROM scratch AS b\nCOPY src/inner/file /file\n"
 )
 
-CHANGES: dict[str, Change] = {
+_OF_FILES: dict[str, Change] = {
     "file content": _file_content,
     "file name": _file_name,
     "name in directory": _name_in_directory,
@@ -197,8 +241,12 @@ CHANGES: dict[str, Change] = {
     "symlink target": _symlink_target,
     "hard link": _hard_link,
     "capability": _capability,
-    "extended attribute in stage": _attribute_in_stage,
     "dockerignore": _dockerignore,
+}
+
+CHANGES: dict[str, Change] = {
+    **_OF_FILES,
+    "extended attribute in stage": _attribute_in_stage,
     "base image": _base_image,
     "owner in stage": _step(_OWNED, "1:1", "1:2"),
     "source stage": _step(_TWO_STAGES + "FROM {base}\nCOPY --from=% /file /out", "a", "b"),
@@ -219,6 +267,14 @@ CHANGES: dict[str, Change] = {
     ),
     "network": _flags("RUN ls /sys/class/net > /out", "--network=default", "--network=none"),
     "ulimit": _flags("RUN ulimit -n > /out", "--ulimit=nofile=500", "--ulimit=nofile=600"),
+    "copy becomes large": _copy_becomes_large,
+    "copy becomes small": _copy_becomes_small,
+    "directory becomes small": _directory_becomes_small,
+    "file becomes large": _file_becomes_large,
+}
+CHANGES |= {
+    f"{name}, large": _in_large_copy(CHANGES[name])
+    for name in (*_OF_FILES, "base image", "owner in stage", "chown")
 }
 
 BUILDKIT_CHANGES: dict[str, Change] = {
@@ -235,5 +291,13 @@ BUILDKIT_CHANGES: dict[str, Change] = {
         "RUN --mount=type=cache,from=seed,target=/c cp /c/file /out",
         "other",
         "src/inner/file",
+    ),
+}
+BUILDKIT_CHANGES |= {
+    "chmod, large": _in_large_copy(BUILDKIT_CHANGES["chmod"]),
+    "exclude, large": _in_large_copy(BUILDKIT_CHANGES["exclude"]),
+    "parents, large": _in_large_copy(_step("COPY --parents=% src/many /out/", "true", "false")),
+    "link, large": _in_large_copy(
+        _step("RUN ln -s /tmp /out\nCOPY --link=% src /out/", "true", "false")
     ),
 }

@@ -6,6 +6,7 @@ each; `--seed` chooses other projects.
 
 import io
 import json
+import os
 import random
 import subprocess
 import tarfile
@@ -14,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.build_changes import BUILDKIT_CHANGES, CHANGES, Project
+from tests.e2e.build_changes import BUILDKIT_CHANGES, CHANGES, LAYERED_COPIES, Project
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster
 
@@ -22,6 +23,8 @@ pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mar
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
+    if "change" not in metafunc.fixturenames:
+        return
     cases = [
         (change, protocol)
         for number, change in enumerate(CHANGES)
@@ -87,3 +90,34 @@ def test_cached_build_equals_uncached_build(
     uncached = describe(host, build(client, project, "--no-cache"))
     assert uncached != before, f"the change has no effect on:\n{dockerfile}"
     assert cached == uncached, dockerfile
+
+
+@pytest.mark.seeds(1, full=3)
+@pytest.mark.parametrize("protocol", ["buildkit", "classic"])
+def test_changes_of_a_large_copy_replace_few_layers_and_add_none(
+    host: Cluster, client: BuildKitClient, tmp_path: Path, protocol: str, seed: int
+) -> None:
+    dice = random.Random(f"{protocol} {seed}")
+    project = Project(tmp_path / "context", dice, is_buildkit=protocol == "buildkit")
+    project.step = dice.choice(LAYERED_COPIES)
+    changed, deleted, renamed, touched = dice.sample(project.add_many_files(), 4)
+    secrets = {changed.read_bytes(), deleted.read_bytes()}
+    dockerfile = project.write()
+    layers = describe(host, build(client, project))[1]
+    assert len(layers) > 8
+    for edit in (
+        lambda: changed.write_text(project.word()),  # of the same size, and then the same time
+        deleted.unlink,
+        lambda: renamed.rename(renamed.with_suffix(".new")),
+    ):
+        edit()
+        project.write()
+        os.utime(touched, (5, 5))
+        image, before = build(client, project), layers
+        layers = describe(host, image)[1]
+        assert len(layers) == len(before), dockerfile
+        assert 1 <= sum(layer not in before for layer in layers) <= 2, dockerfile
+    assert secrets.isdisjoint(member[-1] for layer in layers for member in layer)
+    oldest = "find /out -type f | xargs stat -c %Y | sort -n | head -1"
+    assert host.docker("m1", "run", "--rm", image, "sh", "-c", oldest).strip() == "5"
+    assert layers == describe(host, build(client, project, "--no-cache"))[1], dockerfile

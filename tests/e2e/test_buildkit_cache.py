@@ -87,3 +87,33 @@ def test_missing_cache_source_and_ignored_export_error_pass(
     done = client.build(context, "", unwritable)
     assert done.returncode != 0
     assert "use a path of ASCII characters" in done.stderr
+
+
+@pytest.mark.release
+def test_image_with_the_same_large_copy_twice_is_cached_saved_and_pulled(
+    host: Cluster, client: BuildKitClient, context: Path, registry: str
+) -> None:
+    for number in range(600):
+        (context / f"file{number}").write_text(str(number))
+    (context / "Dockerfile").write_text(
+        "FROM busybox\nCOPY . /app\nRUN rm /app/file1*\nCOPY . /app\n"
+    )
+    name, saved = f"{registry}/twice:1", str(context.parent / "saved.tar")
+    done = client.build(context, name, "--push", "--cache-to=type=inline")
+    assert done.returncode == 0, done.stderr
+    image, *layers = host.docker(
+        "m1", "inspect", "-f", '{{.Id}} {{join .RootFS.Layers " "}}', name
+    ).split()
+    assert len(set(layers)) < len(layers) - 8
+    host.docker("m1", "save", "-o", saved, name)
+    for restore in (
+        lambda: host.docker("m1", "load", "-i", saved),
+        lambda: host.docker("m1", "pull", name),
+        lambda: client.build(context, name, f"--cache-from=type=registry,ref={name}"),
+    ):
+        forget(host, image)
+        restore()
+        assert host.docker("m1", "inspect", "-f", "{{.Id}}", name) == image
+        count = "ls /app/file* | wc -l"
+        assert host.docker("m1", "run", "--rm", name, "sh", "-c", count) == "600"
+    forget(host, image)
