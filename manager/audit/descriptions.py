@@ -9,6 +9,8 @@ keys, addresses and join port.
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from manager.store.keys import TABLES
 from manager.store.tables import Tables
 from shoal.model.access.records import (
@@ -138,8 +140,14 @@ def _only_completes(view: Tables, after: StoredObject) -> bool:
     """Whether a deploy only ends the service's update, which it has logged at its start."""
     if not isinstance(after, Service) or not (status := after.update_status):
         return False
-    before, is_completed = view.service(after.id), status.state is UpdateState.COMPLETED
-    return is_completed and before is not None and before.update_status not in (None, status)
+    before = view.service(after.id)
+    if (
+        before is None
+        or before.update_status == status
+        or status.state is not UpdateState.COMPLETED
+    ):
+        return False
+    return after == replace(before, update_status=status, updated_at=after.updated_at)
 
 
 def _subject(

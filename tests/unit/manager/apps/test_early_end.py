@@ -3,9 +3,13 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from manager.apps.specs.readiness import update_state
+from manager.audit.descriptions import describe
 from shoal.model.api.canaries import CanaryOptions
+from shoal.model.changes import Group, Update
+from shoal.model.objects import UpdateStatus
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import UpdateState
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, project
@@ -104,3 +108,14 @@ async def test_candidate_that_crashes_late_touches_no_old_task(cluster: CanaryCl
     await shop.report(task, CRASH)
     assert (image(task), (await verdict).succeeded) == ("new", False)
     assert shop.running("web") == tasks
+
+
+@with_canaries
+async def test_audit_log_omits_only_the_early_end_itself(cluster: CanaryCluster):
+    await quietly_deployed(cluster, "old")
+    service, now = cluster.shop.service("web"), cluster.shop.manager.clock.now()
+    status = UpdateStatus(state=UpdateState.COMPLETED, started_at=now)
+    ended = replace(service, update_status=status, updated_at=now)
+    changed = replace(ended, spec=replace(service.spec, labels={}))
+    logged = [list(describe(cluster.memory, Group((Update(s),)))) for s in (ended, changed)]
+    assert list(map(len, logged)) == [0, 1]
