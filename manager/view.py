@@ -96,6 +96,9 @@ class View(Protocol):
 
     def nodes(self) -> Sequence[Node]: ...
 
+    @property
+    def node_count(self) -> int: ...
+
     def manager_nodes(self) -> Sequence[Node]:
         """Return the managers, and the nodes that are being promoted or demoted."""
         ...

@@ -83,7 +83,7 @@ class AssignmentSender:
         affected: set[NetworkID] = set()
         deferred: set[NetworkID] = set()
         defers_backends = defers_routes = False
-        nodes = len(self._memory.nodes())
+        nodes = self._memory.node_count
         urgency = Urgency(self._memory, events)
         for event in events:
             if isinstance(event.object, ServiceVersion):
@@ -108,7 +108,7 @@ class AssignmentSender:
     def _wake_others(
         self, affected: set[NetworkID], deferred: set[NetworkID], *, defers_all: bool
     ) -> None:
-        nodes = len(self._memory.nodes())
+        nodes = self._memory.node_count
         for session in self._sessions.open():
             sent = session.last_sent
             if sent is None:

@@ -52,7 +52,7 @@ class CollectedWakes:
         if len(self._waiting) <= room:
             self._wake()
             return
-        now, cluster_size = monotonic(), len(self._view.nodes())
+        now, cluster_size = monotonic(), self._view.node_count
         if self._timer is None:
             self._latest = now + cluster_size * MOST_SECONDS_PER_NODE
         else:

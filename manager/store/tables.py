@@ -161,6 +161,11 @@ class Tables:
     def nodes(self) -> Sequence[Node]:
         return self.bucket("node")
 
+    @property
+    def node_count(self) -> int:
+        found = self._bucket(("node", ""))
+        return len(found.items) if found is not None else 0
+
     def manager_nodes(self) -> Sequence[Node]:
         return self.bucket("manager")
 

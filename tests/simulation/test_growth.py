@@ -29,7 +29,8 @@ from tests.simulation.scripted import until
 from tests.simulation.world import World, run_world
 
 SMALL, LARGE = 20, 100
-MOST_GROWTH = 1.3
+MOST_GROWTH = {"join": 1.05, "start_tasks": 1.05, "reconnect": 1.3}
+"""A lost session costs a look at each node and service, for probes and for rebalancing."""
 NOT_ON_N2 = Placement(constraints=("node.id!=n2",))
 JOIN_SECONDS = 0.01
 RECONNECTS = 10
@@ -133,8 +134,10 @@ def work(nodes):
     return world.work
 
 
-@pytest.mark.parametrize("step", ["join", "start_tasks", "reconnect"])
+@pytest.mark.parametrize("step", MOST_GROWTH)
 def test_work_for_one_node_does_not_grow_with_the_cluster(step):
     small, large = work(SMALL)[step], work(LARGE)[step]
     growing = "\n".join(f"{more:8.0f} {name}" for name, more in (large - small).most_common(20))
-    assert large.total() <= MOST_GROWTH * small.total(), f"more lines for each:\n{growing}"
+    assert large.total() <= MOST_GROWTH[step] * small.total(), (
+        f"more lines for each:\n{growing}"
+    )

@@ -68,7 +68,7 @@ def grace_period(nodes: int, heartbeat: timedelta = DEFAULT_HEARTBEAT) -> timede
 
 def cluster_grace_period(view: View) -> timedelta:
     """Return the grace period for the cluster's size and heartbeat setting."""
-    return grace_period(len(view.nodes()), heartbeat_interval(view.cluster()))
+    return grace_period(view.node_count, heartbeat_interval(view.cluster()))
 
 
 def in_grace_period(node: Node) -> bool:
