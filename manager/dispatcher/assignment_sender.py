@@ -100,10 +100,18 @@ class AssignmentSender:
         self._has_deferred_backends |= defers_backends
         if self._shared is None:
             self._wake_all()
-        for node in self._volumes.note(events, self._memory):
-            self._wake(node)
+        self._note_volumes(events)
         if affected or deferred or defers_backends or defers_routes:
             self._wake_others(affected, deferred, defers_all=defers_backends or defers_routes)
+
+    def _note_volumes(self, events: Sequence[Event]) -> None:
+        try:
+            for node in self._volumes.note(events, self._memory):
+                self._wake(node)
+        except Exception:  # noqa: BLE001 - it must not end the feed of the manager's memory
+            _log.exception("cannot list the volumes of the nodes")
+            self._volumes = VolumeAssignments()
+            self._wake_all()
 
     def _wake_others(
         self, affected: set[NetworkID], deferred: set[NetworkID], *, defers_all: bool
