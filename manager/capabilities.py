@@ -22,6 +22,12 @@ def has_capability(view: View, node: Node, capability: Capability) -> bool:
     )
 
 
+def managers_have(view: View, capability: Capability) -> bool:
+    """Whether any manager that may become the leader has a capability."""
+    managers = (node for node in view.manager_nodes() if node.manager is not None)
+    return all(has_capability(view, node, capability) for node in managers)
+
+
 def capabilities_of_version(version: str) -> frozenset[Capability]:
     """Return the capabilities of a node that reports only its version.
 

@@ -38,6 +38,7 @@ class Capability(Enum):
     FLOATING_IP = "0.4", "a floating IP"
     FRONT_PROXIES = "0.4", "a proxy in front of the ingress"
     GIT_SOURCES = "0.4", "shoal git"
+    QUICK_ROLLOUTS = "0.4", "a rollback of all replicas at once, or the early end of a deploy"
     RESTORE_TESTS = "0.4", "a restore test"
     REVIEW_APPS = "0.4", "a review app"
     ROLLING_REBOOT = "0.4", "a rolling reboot"

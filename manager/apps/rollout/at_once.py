@@ -10,6 +10,7 @@ from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.rollout.address_budget import free_addresses
 from manager.apps.specs.service_specs import can_overlap, default_update_config
+from manager.capabilities import managers_have
 from manager.member_groups import groups_of_app
 from manager.orchestration.allocator.network_growth import RESERVED
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
@@ -18,7 +19,8 @@ from manager.orchestration.scheduler.schedule import ASSIGNED_MESSAGE, Schedulin
 from manager.sidecars import shares_namespaces
 from manager.view import View, adopted_volumes
 from shoal.model.apps.member_groups import certain_members
-from shoal.model.defaults import is_job, mounts_in
+from shoal.model.capabilities import Capability
+from shoal.model.defaults import is_job, mounts_in, update_rule
 from shoal.model.formats.addresses import network_of
 from shoal.model.ids import IdSource, NetworkID, NodeID
 from shoal.model.objects import Service, Task
@@ -38,6 +40,8 @@ def replaced_at_once(
     """Return the services that keep no order, and whose new tasks all fit beside the old."""
     from manager.apps.files.uses import UseFinder  # an idle manager needs no Compose reader
 
+    if not managers_have(view, Capability.QUICK_ROLLOUTS):
+        return set()
     app, specs, finder = sources.history.app, sources.history.live, UseFinder()
 
     def names_order(spec: ServiceSpec) -> bool:
@@ -73,6 +77,7 @@ def _needs_order(view: View, service: Service, earlier: ServiceSpec) -> bool:
     return bool(adopted_volumes(view, service)) or not all(
         (spec.update_config, spec.rollback_config) == default
         and can_overlap(spec)
+        and update_rule(spec).order is UpdateOrder.START_FIRST  # not with a local volume
         and all(mount.read_only or not mount.source for mount in mounts_in(spec))
         and not (is_job(spec) or shares_namespaces(view, spec))
         for spec in (service.spec, earlier)
@@ -96,7 +101,7 @@ class _Room:
         self._on_network.update(dict.fromkeys(networks, len(tasks)))
         nodes = [
             change.object.node_id
-            for group in self._scheduling.schedule(tasks)
+            for group in self._scheduling.schedule_or_report_failure(tasks)
             if group.reason == ASSIGNED_MESSAGE
             for change in group.changes[:1]
             if isinstance(change.object, Task) and change.object.node_id

@@ -9,9 +9,11 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.apps.specs.readiness import readiness_of, update_state
+from manager.capabilities import managers_have
 from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.view import View
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
+from shoal.model.capabilities import Capability
 from shoal.model.defaults import DEFAULT_MONITOR
 from shoal.model.objects import Service, UpdateStatus
 from shoal.model.states import FailureAction, UpdateState
@@ -35,7 +37,7 @@ def earliest_end(view: View, service: Service) -> datetime | None:
     settled = {slot.task: slot.settled_at for slot in progress.slots}
     if any(t.crashed or not (t.is_ready and t.running) for t in (tried, own)):
         return None
-    if None in settled.values():
+    if None in settled.values() or not managers_have(view, Capability.QUICK_ROLLOUTS):
         return None
     # The leader's times bound those of the nodes, whose clocks may be behind.
     tried_since = max(canary.started_at, *(task.status.timestamp for task in tried.running))

@@ -11,7 +11,7 @@ from manager.apps.compose.project_binds import path_below
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
-from manager.capabilities import has_capability
+from manager.capabilities import has_capability, managers_have
 from manager.view import View
 from shoal.model.apps.project_binds import BindRoot, content_digest
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
@@ -25,8 +25,7 @@ _NAMED = 5
 
 def takes_edits(view: View) -> bool:
     """Whether all managers know the image of edits. An older leader would delete it."""
-    managers = (node for node in view.nodes() if node.manager is not None)
-    return all(has_capability(view, node, Capability.FILE_EDITS) for node in managers)
+    return managers_have(view, Capability.FILE_EDITS)
 
 
 def with_sent(view: View, bind: BindRoot, root: Root, state: VolumeState) -> BindRoot:

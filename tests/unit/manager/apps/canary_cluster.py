@@ -17,6 +17,7 @@ from manager.store.kv import Put
 from shoal.common.host.config import HostConfig
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.ingress.api import IngressSpec
@@ -145,7 +146,7 @@ async def report_abilities(manager: Manager, *entries: tuple[str, str]) -> None:
 
 
 async def turn_on_ingress(manager: Manager) -> None:
-    await report_abilities(manager)
+    await report_abilities(manager, OWN_CAPABILITIES)
     await manager.operations.ingress.turn_on(IngressSpec())
 
 

@@ -8,8 +8,10 @@ import pytest
 from manager.ingress.backends import routed_ports
 from manager.serving import gets_requests
 from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.objects import Task
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
+from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_node_faults import CRASH, image, running, site
 
 THREE = {"deploy": {"replicas": 3}}
@@ -35,6 +37,7 @@ class Moments:
 
 
 async def released(shop: AppCluster, *documents) -> Moments:
+    await report_abilities(shop.manager, OWN_CAPABILITIES)
     for document in documents:
         written = WrittenProject(merged=("c.yaml",), texts={"c.yaml": json.dumps(document)})
         assert (await shop.deploy(document, written=written)).succeeded
@@ -102,6 +105,7 @@ async def test_deploy_during_the_standby_keeps_the_restored_tasks(shop: AppClust
         {"deploy": {"replicas": 3, "rollback_config": {"order": "start-first"}}},
         {"deploy": {"replicas": 3, "placement": {"max_replicas_per_node": 3}}},
         THREE | {"volumes": DATA},
+        THREE | {"volumes": [DATA[0] | {"read_only": True}]},
         THREE | {"volumes": DATA, "x-shoal-overlap": True},
     ],
 )
@@ -117,6 +121,14 @@ def test_service_with_an_order_keeps_it(settings, release: str):
         assert seen.most_starting == 1
 
     simulated(test)()
+
+
+@simulated
+async def test_rollback_rolls_while_a_manager_is_older(shop: AppCluster):
+    seen = await released(shop, site("good"), site("bad"))
+    await report_abilities(shop.manager)
+    assert (await shop.rollback()).succeeded
+    assert seen.most_starting == 1
 
 
 @pytest.mark.parametrize(("fitting", "most_starting"), [(6, 3), (5, 1)])
