@@ -179,6 +179,7 @@ async def test_only_tasks_of_such_a_rollback_wait_for_any_port(shop: AppCluster)
             if ports := routed_ports(shop.memory, task):
                 waits.add(ports.listens_within)
 
+    await report_abilities(shop.manager, OWN_CAPABILITIES)
     shop.memory.listen(note)
     for name in ("good", "bad"):
         published = {"image": name, "ports": [{"target": 80, "published": "8080"}]}
