@@ -102,7 +102,7 @@ def test_image_with_the_same_large_copy_twice_is_cached_saved_and_pulled(
     done = client.build(context, name, "--push", "--cache-to=type=inline")
     assert done.returncode == 0, done.stderr
     image, *layers = host.docker(
-        "m1", "inspect", "-f", '{{.Id}} {{join .RootFS.Layers " "}}', name
+        "m1", "inspect", "-f", "{{.Id}}{{range .RootFS.Layers}} {{.}}{{end}}", name
     ).split()
     assert len(set(layers)) < len(layers) - 8
     host.docker("m1", "save", "-o", saved, name)
