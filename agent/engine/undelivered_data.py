@@ -5,6 +5,7 @@ its sockets' buffers. They would be lost when the nodes remove the task from the
 """
 
 import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
@@ -15,6 +16,7 @@ from agent.engine.grace_periods import grace_period
 from agent.network.inbound_connections import count_delivering
 from shoal.common.clock import monotonic
 
+_NONE = re.compile(r"^TCP6?: inuse 0\b", re.MULTILINE)
 _POLL_SECONDS = 0.1
 _MOST_SECONDS = 10.0
 """A stalled client must not delay the task's replacement until held requests time out."""
@@ -25,20 +27,30 @@ class TcpTables:
 
     def __init__(self, pid: int) -> None:
         self._stack = ExitStack()
-        self._files: list[TextIO] = []
-        for kind in ("tcp", "tcp6"):
+        self._files: list[tuple[TextIO, TextIO]] = []
+        net = Path(f"/proc/{pid}/net")
+        for version in ("", "6"):
             with suppress(OSError):  # the process has exited, or the kernel has no IPv6
-                path = Path(f"/proc/{pid}/net/{kind}")
-                self._files.append(self._stack.enter_context(path.open()))
+                counts = self._stack.enter_context((net / f"sockstat{version}").open())
+                table = self._stack.enter_context((net / f"tcp{version}").open())
+                self._files.append((counts, table))
 
     def read(self) -> list[str]:
-        """Return their current contents. Blocking."""
-        for file in self._files:
-            file.seek(0)
-        return [file.read() for file in self._files]
+        """Return the contents of those that have open or closing sockets. Blocking.
+
+        Even an empty table takes milliseconds, since the kernel walks that of the whole host.
+        """
+        return [
+            _read(table) for counts, table in self._files if not _NONE.search(_read(counts))
+        ]
 
     def close(self) -> None:
         self._stack.close()
+
+
+def _read(file: TextIO) -> str:
+    file.seek(0)
+    return file.read()
 
 
 @contextmanager

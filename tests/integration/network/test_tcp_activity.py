@@ -2,13 +2,17 @@
 
 import os
 import socket
+import subprocess
+import sys
 from collections.abc import Iterator
+from contextlib import closing
 from ipaddress import ip_address
 
 import pytest
 from msgspec.structs import replace
 
 from agent.engine.connection_draining import RequestsInProgress
+from agent.engine.undelivered_data import TcpTables
 from agent.network.tcp_activity import Connection, connections_of, reset
 from tests.e2e.cluster import eventually
 
@@ -115,3 +119,20 @@ def test_a_reset_reaches_the_client(pair: Pair) -> None:
     with pytest.raises(ConnectionResetError):
         pair[0].recv(1)
     reset(os.getpid(), [connection])
+
+
+@pytest.mark.parametrize("families", [(), ("AF_INET",), ("AF_INET6",), ("AF_INET", "AF_INET6")])
+def test_only_tables_with_sockets_are_read(families):
+    program = (
+        "import socket, sys\n"
+        "_ = [socket.create_server(('', 0), family=getattr(socket, f)) for f in sys.argv[1:]]\n"
+        "print(flush=True); sys.stdin.read()"
+    )
+    command = ["unshare", "--net", sys.executable, "-c", program, *families]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        assert server.stdout.readline()
+        with closing(TcpTables(server.pid)) as tables:
+            assert [len(table.splitlines()) for table in tables.read()] == [2] * len(families)
+            server.stdin.close()
+            server.wait()
+            assert tables.read() == []
