@@ -124,16 +124,18 @@ def test_last_node_that_can_hold_the_address_keeps_it_when_drained(lan: Lan) -> 
 
 
 def test_two_holders_are_a_problem_until_they_hear_each_other(lan: Lan) -> None:
-    holder = lan.settled()
-    spare, table = other(lan, holder), ("ip", "test")
+    lan.settled()
+    table = ("ip", "test")
     chain = "{ chain in { type filter hook input priority 0; ip protocol 112 drop; }; }"
-    lan.on_host(spare, "nft", "table", *table, chain)
+    for edge in lan.edges:  # a new holder that still heard the other one could give way
+        lan.on_host(edge, "nft", "table", *table, chain)
     try:
         eventually(
             lambda: problems(lan), lambda text: "each hold the floating IP" in text, pause=2
         )
     finally:
-        lan.on_host(spare, "nft", "delete", "table", *table)
+        for edge in lan.edges:
+            lan.on_host(edge, "nft", "delete", "table", *table)
     lan.settled()
     lan.await_site()
 
