@@ -164,7 +164,9 @@ async def test_obstacle_skips_an_automatic_canary_and_refuses_a_hold(cluster: Ca
         await shop.deploy(moved, canary=HOLD)
     with pytest.raises(FailedPrecondition, match="nothing to hold"):
         await shop.deploy(project(web=web("old")), canary=PREVIEW)
-    shop.agent_version = "0.2.0"
+    assert shop.memory.revision == revision
+    await cluster.downgrade_nodes()
+    revision = shop.memory.revision
     with pytest.raises(FailedPrecondition, match=r"a canary needs Shoal 0\.3: upgrade m1"):
         await shop.deploy(project(web=web("new")), canary=HOLD)
     assert shop.memory.revision == revision

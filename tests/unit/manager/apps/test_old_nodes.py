@@ -17,7 +17,7 @@ REPLACE_TRAEFIK = ", then run `docker service update --force shoal-ingress`"
 async def with_old_nodes(cluster: CanaryCluster):
     await cluster.shop.deploy(project(web=web("old")))
     await cluster.until(lambda: ingress_nodes(cluster.memory))
-    cluster.shop.agent_version = "0.2.0"
+    await cluster.downgrade_nodes()
     return cluster.shop
 
 
