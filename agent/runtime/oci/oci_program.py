@@ -26,6 +26,7 @@ ENVIRONMENT = {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:
 FIFO = "exec.fifo"
 
 _MAX_POLLS = 50
+_PAUSE_ATTEMPTS = 5
 _CREATE = "failed to create task for container: failed to create shim task: "
 
 
@@ -88,7 +89,15 @@ class OciProgram(ABC):
         await self._command("delete", "--force", container)
 
     async def pause(self, container: str) -> None:
-        await self._command("pause", container)
+        """Freeze a container. runc gives up, and thaws it, if a CPU limit delays that."""
+        for attempts_left in reversed(range(_PAUSE_ATTEMPTS)):
+            try:
+                await self._command("pause", container)
+            except Internal as error:
+                if not attempts_left or "unable to freeze" not in str(error):
+                    raise
+            else:
+                return
 
     async def update(self, container: str, resources: Mapping[str, Any]) -> None:
         body = msgspec.json.encode(resources)
