@@ -180,18 +180,23 @@ async def test_agent_acknowledges_assignments_once_network_is_applied(
         await until(lambda: sessions.of(rig.node) is not None)
         session = sessions.of(rig.node)
         assert session is not None
-        await until(lambda: 0 < session.sequence == session.progress.sequence)
+
+        def has_applied_all() -> bool:
+            later = lab.memory.revision + 1
+            return session.progress.reached(later, current=True) == later
+
+        await until(has_applied_all)
         rig.network.broken = True
         task = await lab.add_task(rig.node)  # a task does not depend on the network update
         await until(lambda: lab.status(task).state is TaskState.RUNNING)
-        await until(lambda: session.sequence == session.progress.sequence)
+        await until(has_applied_all)
         cluster = lab.memory.cluster()
         assert cluster is not None
         await lab.commit(Update(replace(cluster, data_path_port=4790)))
         await until(lambda: rig.network.failures > 0)
-        assert session.progress.sequence < session.sequence
+        assert not has_applied_all()
         rig.network.broken = False
-        await until(lambda: session.progress.sequence == session.sequence)
+        await until(has_applied_all)
 
 
 async def test_removed_task_is_stopped_reported_and_deleted(lab: Lab, rig: Rig) -> None:
