@@ -301,7 +301,10 @@ async def _fill_cache(opened: _OpenMount, directory: Path) -> None:
             raise InvalidArgument(
                 f"/{opened.source.path} is not a directory: it cannot be a cache"
             )
-        item = CopyItem(root=opened.origin.root, source=opened.source, destination="/")
+        root, source = opened.origin.root, opened.source
+        if not source.entries:  # the cache key of a whole image needed no listing
+            source = await asyncio.to_thread(sources.find_path, root, "")
+        item = CopyItem(root=root, source=source, destination="/")
         await copy_files(directory, Copy(items=[item]))
     await asyncio.to_thread(_set_owner, directory, opened.mount, _CACHE_MODE)
 
