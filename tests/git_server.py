@@ -9,7 +9,6 @@ with git_server(cluster.machine_address) as server:
 import base64
 import os
 import shlex
-import socket
 import ssl
 import subprocess
 import threading
@@ -25,6 +24,7 @@ from typing_extensions import override
 
 from agent.network.netns import in_namespace
 from tests.e2e.cluster import eventually
+from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 
@@ -170,8 +170,7 @@ class GitServer:
         self._running.close()
 
     def _start_sshd(self) -> None:
-        with socket.create_server((self.address, self.ssh_port)) as free:
-            self.ssh_port = free.getsockname()[1]
+        self.ssh_port = self.ssh_port or free_port()
         place, log = self.place, self.place / "sshd.log"
         config = _SSHD_CONFIG.format(address=self.address, port=self.ssh_port, place=place)
         (place / "sshd_config").write_text(config)

@@ -29,8 +29,6 @@ def haproxy(
     blocks = re.findall(r"```haproxy\n(.*?)```", GUIDE.read_text(), re.DOTALL)
     (text,) = (block for block in blocks if f"mode {mode}\n" in block)
     ports = {"http": free_port(), "https": free_port()}
-    while ports["https"] == ports["http"]:
-        ports["https"] = free_port()
     (pem := folder / "site.pem").write_text(self_signed().chain + self_signed().key)
     changes = {
         "defaults\n": f"global\n    maxconn 100\ndefaults\n    source {source}\n",

@@ -8,6 +8,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from agent.cluster.reachable_hosts import ANSWER_SECONDS, ReachableHosts
+from tests.loopback import free_port
 
 
 @contextmanager
@@ -46,9 +47,7 @@ async def test_unresponsive_hosts_are_probed_concurrently_and_cached() -> None:
 
 
 async def test_host_that_refused_the_connection_is_retried() -> None:
-    hosts = ReachableHosts()
-    with closing(socket.create_server(("127.0.0.1", 0))) as listener:
-        port = listener.getsockname()[1]
+    hosts, port = ReachableHosts(), free_port()
     assert await hosts.among((f"127.0.0.1:{port}",)) == ()
     with closing(socket.create_server(("127.0.0.1", port))):
         assert await hosts.among((f"127.0.0.1:{port}",)) == (f"127.0.0.1:{port}",)

@@ -14,6 +14,7 @@ from agent.logs.forwarding.forwarder import POSITION_FILE, Forwarder
 from agent.logs.reader import LogReader
 from shoal.common.linux.inotify import Inotify
 from shoal.model.logs.forwarding import Address
+from tests.loopback import free_port
 
 
 class Log:
@@ -81,8 +82,7 @@ def log(tmp_path: Path) -> Iterator[Log]:
 
 @pytest.fixture
 def server() -> Server:
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return Server(free.getsockname()[1])
+    return Server(free_port())
 
 
 async def test_lines_are_delivered_once_server_is_available(log: Log, server: Server) -> None:

@@ -27,6 +27,7 @@ from tests.unit.manager.ingress.apps import Apps, labelled
 
 USERS = "ann:{SHA}" + base64.b64encode(hashlib.sha1(b"secret").digest()).decode()
 LOGIN = {"Authorization": "Basic " + base64.b64encode(b"ann:secret").decode()}
+FATAL = re.compile(r"(watcher callback|in Go routine|panic|Command error)[^$]*")
 TEXTS = (
     '{{ env "PATH" }}',
     "{{{ nosuch",
@@ -41,10 +42,7 @@ class Traefik:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        ports: set[int] = set()
-        while len(ports) < 3:
-            ports.add(free_port())
-        self.ports = dict(zip(("http", "https", "local"), ports, strict=True))
+        self.ports = {name: free_port() for name in ("http", "https", "local")}
         self.hold_port = HOLD_PORT
 
     async def load(self, apps: Apps, *, stopping: bool = False) -> None:
@@ -60,9 +58,7 @@ class Traefik:
         async with aiohttp.ClientSession(f"http://127.0.0.1:{self.ports['local']}") as session:
             while not await TraefikClient(session).has_loaded(file.probe):
                 log = (self.directory / "log").read_text()
-                assert not (
-                    refusal := re.search(r"(watcher callback|in Go routine|panic)[^$]*", log)
-                ), refusal[0][:2000]
+                assert not (refusal := FATAL.search(log)), refusal[0][:2000]
                 assert asyncio.get_running_loop().time() < deadline, log[-2000:]
                 await asyncio.sleep(0.01)
 
