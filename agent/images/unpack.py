@@ -31,6 +31,7 @@ from typing import IO, Any, Final, NoReturn, cast
 
 from agent.disk import overlay_attributes
 from agent.disk.confinement import confine
+from agent.disk.layer_format import OPAQUE_MARKER, WHITEOUT, is_layer_attribute
 from agent.images.layer_stream import CHUNK, LayerStream, Member, Refused
 from shoal.common.linux import libc
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
@@ -39,13 +40,8 @@ PROJECT_FILES_HEADER: Final = "SHOAL.project-files"
 """Marks an archive of a project's files: it has no whiteouts, and must have its end blocks."""
 _MAX_DEPTH: Final = 200
 _MAX_LINKS: Final = 40
-_WHITEOUT: Final = ".wh."
-_OPAQUE: Final = ".wh..wh..opq"
 _AUFS_PREFIX: Final = ".wh..wh."
 _XATTR: Final = "SCHILY.xattr."
-_KEPT_XATTRS: Final = ("user.", "security.capability")
-# Rootless Buildah left these in its layers. Overlay must never get them from an archive.
-_DROPPED_XATTRS: Final = "user.overlay."
 # These say that a member's content is elsewhere, so without them it would be wrong.
 _REFUSED_XATTRS: Final = ("trusted.overlay.redirect", "trusted.overlay.metacopy")
 _CREATE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW
@@ -76,7 +72,7 @@ class Unpacker:
         if not name:
             if member.isdir():
                 self._set_attributes(".", member)
-        elif name.startswith(_WHITEOUT) and PROJECT_FILES_HEADER not in archive.pax_headers:
+        elif name.startswith(WHITEOUT) and PROJECT_FILES_HEADER not in archive.pax_headers:
             self._whiteout(directory, name)
         elif member.isreg():
             self._file(archive, member, path)
@@ -152,12 +148,12 @@ class Unpacker:
             os.unlink(path)
 
     def _whiteout(self, directory: str, name: str) -> None:
-        if name == _OPAQUE:
+        if name == OPAQUE_MARKER:
             os.setxattr(directory, overlay_attributes.OPAQUE, b"y")
             return
         if name.startswith(_AUFS_PREFIX):
             return  # metadata of aufs in old layers
-        hidden = name[len(_WHITEOUT) :]
+        hidden = name[len(WHITEOUT) :]
         if hidden in {"", ".", ".."}:
             raise Refused(f"a whiteout names nothing: {name!r}")
         path = f"{directory}/{hidden}"
@@ -258,7 +254,7 @@ class Unpacker:
     def _xattr(self, file: str | int, member: tarfile.TarInfo, name: str, value: str) -> None:
         if name in _REFUSED_XATTRS:
             raise Refused(f"{member.name!r} sets the attribute {name!r}")
-        if not name.startswith(_KEPT_XATTRS) or name.startswith(_DROPPED_XATTRS):
+        if not is_layer_attribute(name):
             return  # the build machine's labels, ACLs and storage details mean nothing here
         raw = value.encode("utf-8", "surrogateescape")
         try:

@@ -15,16 +15,14 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from agent.build.builder.copy_program import KEPT_ATTRIBUTES
 from agent.build.builder.sources import Entry, Source
+from agent.disk.layer_format import OPAQUE_MARKER, is_layer_attribute
 from agent.runtime.oci.rootfs import open_without_symlinks
 from shoal.model.dockerfile.file_modes import FileMode
 from shoal.model.errors import InvalidArgument
 
 _MAX_LINKS = 40
 _MAX_PATH = 4096
-_DROPPED_ATTRIBUTES = "user.overlay."
-_OPAQUE = ".wh..wh..opq"
 
 _Attributes = tuple[tuple[str, bytes], ...]
 
@@ -192,7 +190,7 @@ class _Plan:
             raise InvalidArgument(f"cannot copy to non-directory: {member.source}")
         parent, _, name = member.path.rpartition("/")
         if self._listing(parent).get(name) == stat.S_IFDIR:  # an earlier item has removed it
-            marker = f"{member.path}/{_OPAQUE}"
+            marker = f"{member.path}/{OPAQUE_MARKER}"
             self.members[marker] = Member(marker, stat.S_IFREG | 0o644, 0, 0, 0)
 
     def _make_directories(self, path: str) -> None:
@@ -290,11 +288,8 @@ def _attributes_in(fields: Sequence[bytes]) -> _Attributes:
 
 def _kept(attributes: Iterable[tuple[str, bytes]]) -> _Attributes:
     """Return the extended attributes that belong into a layer; of one name, the last."""
-    return tuple(
-        (name, value)
-        for name, value in sorted(dict(attributes).items())
-        if name.startswith(KEPT_ATTRIBUTES) and not name.startswith(_DROPPED_ATTRIBUTES)
-    )
+    pairs = sorted(dict(attributes).items())
+    return tuple((name, value) for name, value in pairs if is_layer_attribute(name))
 
 
 def _kind_of(entry: os.DirEntry[str]) -> int:

@@ -34,7 +34,6 @@ _NEW_FILE: Final = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_C
 _CHUNK: Final = 1 << 18
 _ZEROS: Final = bytes(_CHUNK)
 _PAGE_OF_ZEROS: Final = bytes(4096)
-KEPT_ATTRIBUTES: Final = ("user.", "security.capability")
 _TAR_TYPES: Final = {
     stat.S_IFREG: tarfile.REGTYPE,
     stat.S_IFDIR: tarfile.DIRTYPE,

@@ -20,8 +20,8 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
-from agent.build.builder.copy_program import KEPT_ATTRIBUTES
 from agent.build.builder.known_files import KnownFile, KnownFiles
+from agent.disk.layer_format import KEPT_ATTRIBUTES
 from agent.runtime.oci.rootfs import open_inside
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.path_patterns import PathPattern

@@ -28,7 +28,7 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import Any, Final, NoReturn
 
-from agent.disk import overlay_attributes
+from agent.disk import layer_format, overlay_attributes
 from agent.disk.confinement import confine
 from agent.disk.tar_headers import plain_file_header
 from shoal.common.linux.libc import MS_NODEV, MS_RDONLY
@@ -44,8 +44,6 @@ _GO_TYPE_BITS: Final = {
     stat.S_IFSOCK: 1 << 24,
 }
 _CAPABILITY: Final = "security.capability"
-_LAYER_XATTRS: Final = ("user.", _CAPABILITY)
-_OVERLAY_XATTRS: Final = "user.overlay."
 _PAX_XATTR: Final = "SCHILY.xattr."
 _NOT_PACKED: Final = frozenset((overlay_attributes.ORIGIN, "security.selinux"))
 _GO_MODE_BITS: Final = (
@@ -213,7 +211,9 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
     name = path.lstrip("/")
     if _is_deleted(path):
         directory, _, hidden = name.rpartition("/")
-        archive.addfile(tarfile.TarInfo(posixpath.join(directory, f".wh.{hidden}")))
+        archive.addfile(
+            tarfile.TarInfo(posixpath.join(directory, layer_format.WHITEOUT + hidden))
+        )
         return
     member = archive.gettarinfo(path, name)
     if member is None:  # a socket, which is of no use in another container
@@ -231,7 +231,7 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
     member.pax_headers = {
         f"{_PAX_XATTR}{attribute}": os.fsdecode(value)
         for attribute, value in attributes.items()
-        if attribute.startswith(_LAYER_XATTRS) and not attribute.startswith(_OVERLAY_XATTRS)
+        if layer_format.is_layer_attribute(attribute)
     }
     if member.isreg():
         with open(path, "rb") as content:
@@ -239,7 +239,7 @@ def _add_change(archive: tarfile.TarFile, path: str, request: dict[str, Any]) ->
     else:
         archive.addfile(_without_owner_names(member))
     if attributes.get(overlay_attributes.OPAQUE) == b"y":
-        archive.addfile(tarfile.TarInfo(posixpath.join(name, ".wh..wh..opq")))
+        archive.addfile(tarfile.TarInfo(posixpath.join(name, layer_format.OPAQUE_MARKER)))
 
 
 def _attributes(path: str) -> list[str]:
@@ -300,9 +300,9 @@ def _set_attributes(member: tarfile.TarInfo) -> None:
     """Set a member's xattrs. Call it after `chown`, which clears capabilities."""
     for key, value in member.pax_headers.items():
         attribute = key.removeprefix(_PAX_XATTR)
-        if attribute == key or attribute.startswith(_OVERLAY_XATTRS):
+        if attribute == key or attribute.startswith(layer_format.OVERLAY_ATTRIBUTES):
             continue
-        if not attribute.startswith(_LAYER_XATTRS):
+        if not attribute.startswith(layer_format.KEPT_ATTRIBUTES):
             continue  # security labels and ACLs of another machine mean nothing here
         try:
             os.setxattr(member.name, attribute, os.fsencode(value), follow_symlinks=False)
