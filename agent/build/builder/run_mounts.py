@@ -55,15 +55,11 @@ class CommandMounts(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class _OpenMount(msgspec.Struct, frozen=True, kw_only=True):
-    """A `RUN --mount` with its resolved source files, if it has any."""
+    """A `RUN --mount` with the tree and the digest of its source files, if it has any."""
 
     mount: RunMount
     origin: Origin | None = None
-    source: sources.Source | None = None
-
-    @property
-    def digest(self) -> str:
-        return "" if self.source is None else sources.combined_digest([self.source])
+    digest: str = ""
 
 
 class RunMounts:
@@ -100,9 +96,12 @@ class RunMounts:
             else self._files.mount_context(mount.source)
         )
         origin = await stack.enter_async_context(mounting)
-        if mount.origin and not mount.source:
-            whole = sources.Source(path="", kind="dir", digest=origin.version)
-            return _OpenMount(mount=mount, origin=origin, source=whole)
+        digest = sources.combined_digest([await self._find_source(mount, origin)])
+        return _OpenMount(mount=mount, origin=origin, digest=digest)
+
+    async def _find_source(self, mount: RunMount, origin: Origin) -> sources.Source:
+        if mount.origin and not mount.source:  # its layers identify a whole image
+            return sources.Source(path="", kind="dir", digest=origin.version, entries=())
         try:
             [source] = await self._files.reader.find(
                 origin, lambda root, known: [sources.find_path(root, mount.source, known=known)]
@@ -110,7 +109,7 @@ class RunMounts:
         except (InvalidArgument, NotFound) as error:
             where = f"in {mount.origin}" if mount.origin else "in the build context"
             raise InvalidArgument(f"cannot mount /{mount.source} {where}: {error}") from error
-        return _OpenMount(mount=mount, origin=origin, source=source)
+        return source
 
 
 class OpenMounts:
@@ -128,7 +127,7 @@ class OpenMounts:
         client: BuildClient,
         namespace: str,
     ) -> None:
-        self.digests = tuple(opened.digest for opened in mounts if opened.source is not None)
+        self.digests = tuple(opened.digest for opened in mounts if opened.digest)
         self._mounts = mounts
         self._files = files
         self._caches = caches
@@ -296,14 +295,11 @@ class _Made:
 
 async def _fill_cache(opened: _OpenMount, directory: Path) -> None:
     """Copy a cache's initial files, and set its owner and mode."""
-    if opened.origin is not None and opened.source is not None:
-        if opened.source.kind != "dir":
-            raise InvalidArgument(
-                f"/{opened.source.path} is not a directory: it cannot be a cache"
-            )
-        root, source = opened.origin.root, opened.source
-        if not source.entries:  # the cache key of a whole image needed no listing
-            source = await asyncio.to_thread(sources.find_path, root, "")
+    if opened.origin is not None:
+        root = opened.origin.root
+        source = await asyncio.to_thread(sources.find_path, root, opened.mount.source)
+        if source.kind != "dir":
+            raise InvalidArgument(f"/{source.path} is not a directory: it cannot be a cache")
         item = CopyItem(root=root, source=source, destination="/")
         await copy_files(directory, Copy(items=[item]))
     await asyncio.to_thread(_set_owner, directory, opened.mount, _CACHE_MODE)

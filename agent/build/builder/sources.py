@@ -69,7 +69,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     path: str
     kind: str
     digest: str
-    entries: Sequence[Entry] = ()
+    entries: Sequence[Entry]
 
     @property
     def name(self) -> str:
