@@ -23,7 +23,7 @@ def has_capability(view: View, node: Node, capability: Capability) -> bool:
 
 
 def managers_have(view: View, capability: Capability) -> bool:
-    """Whether any manager that may become the leader has a capability."""
+    """Whether every manager that may become the leader has a capability."""
     managers = (node for node in view.manager_nodes() if node.manager is not None)
     return all(has_capability(view, node, capability) for node in managers)
 

@@ -5,7 +5,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from manager.capabilities import has_capability
+from manager.capabilities import managers_have
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.compose_files import ComposeFiles, WrittenProject, app_owner
@@ -41,7 +41,6 @@ def copy_for_old_managers(
     view: View, sealer: Sealer, app: str, project: WrittenProject | None, now: datetime
 ) -> tuple[Change, ...]:
     """Keep an app's files where managers before 0.4 read them, until the last one is gone."""
-    managers = (node for node in view.nodes() if node.manager is not None)
-    if all(has_capability(view, node, Capability.VERSION_FILES) for node in managers):
+    if managers_have(view, Capability.VERSION_FILES):
         project = None
     return file_changes(view, sealer, app_owner(app), project, now)
