@@ -297,7 +297,8 @@ def _attributes(descriptor: int) -> bytes:
 
 
 def _shared_inode(status: os.stat_result) -> int:
-    return status.st_ino if status.st_nlink > 1 else 0
+    """Include the device, because each file system numbers its own inodes."""
+    return status.st_dev << 64 | status.st_ino if status.st_nlink > 1 else 0
 
 
 def _encoded(name: str) -> bytes:

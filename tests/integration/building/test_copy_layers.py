@@ -3,8 +3,11 @@
 import os
 import random
 import stat
+import struct
+import subprocess
 import tarfile
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -271,6 +274,47 @@ async def test_caches_recreate_a_step_with_all_its_layers(
     assert ids == [last.id, image.id, *["<missing>"] * (len(image.layers) - 1)]
     assert is_next_step(image, replace(image, history=()))
     assert not is_next_step(last, replace(image, history=()))
+
+
+async def test_large_copy_with_an_owner_keeps_parents_and_capabilities(
+    host: Host, large: Path, tmp_path: Path
+) -> None:
+    root = write(tmp_path / "base", {"tmp/home/": "", "home": "->tmp/home"})
+    (root / "tmp").chmod(0o1777)
+    os.chown(root / "tmp/home", 5, 6)
+    base = await host.copy(None, root, to="/")
+    capability = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)  # cap_net_bind_service=ep
+    os.setxattr(large / "src/6/60", "security.capability", capability)
+    (large / "src/6/60").chmod(0o4755)
+    image = await host.copy(base, large, to="/home", owner=(3_000_000, 9), is_buildkit=True)
+    other = Host(tmp_path, await opened(tmp_path / "other"))
+    archives = (read_chunks(host.store.blob_path(digest)) for digest in image.layers)
+    found = await other.files(await other.maker.make(step(None, "COPY"), *archives))
+    assert found == await host.files(image)
+    for name, before in (await host.files(base)).items():
+        assert found[name][:3] == before[:3]
+    twin = found["tmp/home/src/7/twin"]
+    assert twin[:3] == (stat.S_IFREG | 0o4755, 3_000_000, 9)
+    assert twin[5] == {"security.capability": capability}
+
+
+@pytest.fixture
+def two_file_systems(tmp_path: Path) -> Iterator[Path]:
+    root = write(tmp_path / "context", {"a/": "", "b/": ""})
+    with ExitStack() as stack:
+        for directory in root.iterdir():
+            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=True)
+            stack.callback(subprocess.run, ["umount", directory], check=True)
+            (directory / "1").write_text(directory.name)
+            os.link(directory / "1", directory / "2")
+        yield root
+
+
+async def test_equal_inode_numbers_of_two_file_systems_are_no_hard_link(
+    host: Host, two_file_systems: Path
+) -> None:
+    found = await host.files(await host.copy(None, two_file_systems, to="/"))
+    assert (found["a/2"][4], found["b/2"][4]) == ((b"a", 2, "a/1"), (b"b", 2, "b/1"))
 
 
 async def test_later_sources_replace_earlier_ones_and_the_image(
