@@ -296,8 +296,9 @@ class _Step:
         if is_blamed_on_node(self._make.view, task):
             return None, False
         if ended_by_itself(task):
-            early = settled is None or self._now < settled + self._rule.monitor
-            return settled or self._now, early
+            if settled is None:
+                return self._now, True
+            return settled, self._exit_time(task, settled) < settled + self._rule.monitor
         if settled is None and task.wanted:
             if task.status.state is TaskState.RUNNING:
                 return self._now, False
@@ -306,6 +307,14 @@ class _Step:
             ):
                 return self._now, True
         return settled, False
+
+    def _exit_time(self, task: Task, started: datetime) -> datetime:
+        """Return when a task exited: long before now, if there was no leader meanwhile.
+
+        A node whose clock puts the exit before the start, or in the future, is not believed.
+        """
+        reported = task.status.timestamp
+        return self._now if is_in_future(started, reported) else min(reported, self._now)
 
     def _due(self, slot: UpdatedSlot) -> datetime:
         return _deadline(self._make.view, self._rule, slot)

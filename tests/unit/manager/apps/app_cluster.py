@@ -91,6 +91,7 @@ class AppCluster:
     def __init__(self, manager: Manager, agents: asyncio.TaskGroup) -> None:
         self.manager = manager
         self.memory = manager.memory
+        self.deciding: asyncio.Task[None] | None = None  # the first leader's control loop
         self.release: int | None = 1
         self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
@@ -263,11 +264,12 @@ def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], Non
     async def run() -> None:
         async with (
             running_manager(clock=VirtualClock()) as manager,
-            control_loop(manager),
+            control_loop(manager) as deciding,
             asyncio.timeout(3 * 3600),
             asyncio.TaskGroup() as agents,
         ):
             cluster = AppCluster(manager, agents)
+            cluster.deciding = deciding
             await cluster.report_sharing()
             stop_listening = manager.memory.listen(cluster.on_events)
             try:

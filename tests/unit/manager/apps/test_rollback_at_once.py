@@ -2,19 +2,30 @@
 
 import asyncio
 import json
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 
 import pytest
+from msgspec.structs import replace
 
+from manager.control.services import ServiceUpdate
+from manager.dispatcher.assignments import shared_assignments
+from manager.dispatcher.networks import NetworkAssignments
 from manager.ingress.backends import routed_ports
 from manager.serving import gets_requests
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.capabilities import OWN_CAPABILITIES
+from shoal.model.changes import Update
 from shoal.model.objects import Task
+from shoal.model.states import NodeState
+from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.apps.app_cluster import AppCluster, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.test_node_faults import CRASH, image, running, site
 
 THREE = {"deploy": {"replicas": 3}}
+STARTING, STANDBY = 0.5, 2
+"""Seconds after the start of a rollback at which it is in these phases."""
 DATA = [{"type": "volume", "source": "data", "target": "/data"}]
 SAME_AS_DEFAULT = {"parallelism": 1, "order": "start-first", "failure_action": "rollback"}
 
@@ -42,6 +53,19 @@ async def released(shop: AppCluster, *documents) -> Moments:
         written = WrittenProject(merged=("c.yaml",), texts={"c.yaml": json.dumps(document)})
         assert (await shop.deploy(document, written=written)).succeeded
     return Moments(shop)
+
+
+def resign(shop: AppCluster) -> None:
+    shop.deciding.cancel()
+    shop.manager.leading.cancel()
+
+
+@asynccontextmanager
+async def next_leader(shop: AppCluster) -> AsyncIterator[None]:
+    async with control_loop(shop.manager, seed=10), asyncio.TaskGroup() as group:
+        rollouts = group.create_task(shop.manager.run_rollouts())
+        yield
+        rollouts.cancel()
 
 
 @simulated
@@ -85,6 +109,114 @@ def test_release_that_no_longer_lasts_leaves_the_running_tasks(seconds: float):
         assert (shop.running("web"), seen.serving[-1]) == (before, ["new"] * 3)
 
     simulated(test)()
+
+
+@pytest.mark.parametrize("seconds", [STARTING, STANDBY])
+def test_next_leader_finishes_the_rollback(seconds: float):
+    async def test(shop: AppCluster):
+        seen = await released(shop, site("good"), site("bad"))
+        rollback = shop.start(shop.rollback())
+        await asyncio.sleep(seconds)
+        resign(shop)
+        await asyncio.sleep(10)
+        async with next_leader(shop):
+            assert (await rollback).succeeded
+            await asyncio.sleep(2)
+        assert (running(shop), min(map(len, seen.serving))) == (["good"] * 3, 3)
+
+    simulated(test)()
+
+
+@pytest.mark.parametrize(("lasts", "kept"), [(1, "new"), (8, "old")])
+def test_next_leader_judges_an_exit_by_its_own_time(lasts: int, kept: str):
+    async def test(shop: AppCluster):
+        await released(shop, site("old"), site("new"))
+        before = shop.running("web")
+        rollback = shop.start(shop.rollback())
+        await asyncio.sleep(STANDBY)
+        resign(shop)
+        await asyncio.sleep(lasts)
+        for task in shop.running("web") - before:
+            await shop.report(shop.memory.task(task), CRASH)
+        await asyncio.sleep(10 - lasts)
+        async with next_leader(shop):
+            await rollback
+            await asyncio.sleep(60)
+        assert running(shop) == [kept] * 3
+        assert (shop.running("web") == before) == (kept == "new")
+
+    simulated(test)()
+
+
+@pytest.mark.parametrize("seconds", [STARTING, STANDBY])
+@pytest.mark.parametrize("is_down", [False, True])
+def test_rollback_goes_on_when_a_node_is_drained_or_down(seconds: float, is_down: bool):
+    async def test(shop: AppCluster):
+        seen = await released(shop, site("good"), site("bad"))
+        rollback = shop.start(shop.rollback())
+        await asyncio.sleep(seconds)
+        node = next(iter(shop.memory.nodes()))
+        drained = replace(node, spec=replace(node.spec, availability="drain"))
+        lost = replace(node, state=NodeState.DOWN)
+        await shop.manager.write(Update(lost if is_down else drained))
+        assert (await rollback).succeeded
+        await asyncio.sleep(10)
+        assert (seen.serving[-1], min(map(len, seen.serving))) == (["good"] * 3, 3 - is_down)
+        assert not any(task.wanted for task in shop.memory.tasks_of_node(node.id))
+
+    simulated(test)()
+
+
+@pytest.mark.parametrize("seconds", [STARTING, STANDBY])
+def test_old_tasks_still_stand_by_after_docker_service_scale(seconds: float):
+    async def test(shop: AppCluster):
+        await released(shop, site("old"), site("new"))
+        before = shop.running("web")
+        rollback = shop.start(shop.rollback())
+        await asyncio.sleep(seconds)
+        service = shop.service("web")
+        mode = replace(
+            service.spec.mode, replicated=replace(service.spec.mode.replicated, replicas=4)
+        )
+        request = ServiceUpdate(spec=replace(service.spec, mode=mode), version=service.version)
+        await shop.manager.operations.services.update(service.id, request)
+        await asyncio.sleep(1.2)
+        for task in shop.running("web") - before:
+            await shop.report(shop.memory.task(task), CRASH)
+        assert not (await rollback).succeeded
+        await asyncio.sleep(60)
+        assert running(shop) == ["new"] * 4
+        assert before < shop.running("web")
+
+    simulated(test)()
+
+
+@simulated
+async def test_published_port_and_virtual_ip_follow_the_standby(shop: AppCluster):
+    networks, report = NetworkAssignments(), shop.report
+    shop.memory.listen(lambda events: [networks.note(e, shop.memory) for e in events])
+    shop.report = lambda task, status: report(task, replace(status, addresses=(task.id,)))
+
+    def backends() -> set[str]:
+        (port,) = shared_assignments(shop.memory).ingress.ports
+        published = {backend.address for backend in port.backends}
+        (network,) = shop.service("web").spec.task_template.networks
+        endpoints = networks.of(shop.memory, network.target).endpoints.values()
+        assert {endpoint.task_id for endpoint in endpoints if endpoint.serving} == published
+        return published
+
+    web = THREE | {"ports": [{"target": 80, "published": "8080"}]}
+    await released(shop, *(project(web=web | {"image": name}) for name in ("old", "new")))
+    before = shop.running("web")
+    rollback = shop.start(shop.rollback())
+    await asyncio.sleep(STARTING)
+    assert backends() == before
+    await asyncio.sleep(STANDBY - STARTING)
+    assert backends() == shop.running("web") - before
+    await shop.report(shop.memory.task(min(backends())), CRASH)
+    await asyncio.sleep(0.1)
+    assert backends() == before
+    await rollback
 
 
 @simulated
