@@ -151,19 +151,23 @@ def test_settings_and_domains_change_without_a_canary_and_keep_the_focus(
 
 
 @pytest.fixture
-def viewer_link(cluster: Cluster, dashboard: Dashboard, tmp_path: Path) -> Iterator[str]:
+def viewer(
+    cluster: Cluster,
+    dashboard: Dashboard,
+    open_dashboard: Callable[..., Dashboard],
+    tmp_path: Path,
+) -> Iterator[Dashboard]:
     dashboard.expect_errors("WebSocket connection")  # the port begins to ask for certificates
     shoal(cluster, "access", "add", "guest", "--role=viewer", f"--dir={tmp_path}")
-    yield sign_in_link(cluster, "m1", "--user=guest")
+    opened = open_dashboard(sign_in_link(cluster, "m1", "--user=guest"))
+    yield opened
+    opened.page.close()  # its next poll would be refused
     shoal(cluster, "access", "rm", "guest")
 
 
 @pytest.mark.release
 def test_preview_is_hidden_from_viewer_and_aborted(
-    folder: Folder,
-    dashboard: Dashboard,
-    open_dashboard: Callable[..., Dashboard],
-    viewer_link: str,
+    folder: Folder, dashboard: Dashboard, viewer: Dashboard
 ) -> None:
     cluster = folder.cluster
     deploy(folder, "one", "--no-canary")
@@ -172,7 +176,6 @@ def test_preview_is_hidden_from_viewer_and_aborted(
     card = region(dashboard, "Preview of cafe_web")
     expect(fact(card, "Preview")).to_contain_text("https://web.gap.test/?shoal-preview=")
 
-    viewer = open_dashboard(viewer_link)
     viewer.await_state()
     viewer.go("/stacks/cafe")
     expect(seen := region(viewer, "Preview of cafe_web")).to_contain_text("New version")
