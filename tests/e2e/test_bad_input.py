@@ -5,6 +5,7 @@ import json
 import random
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -14,7 +15,7 @@ from tests.badinput.asking import Answer, KeptConnection, ask, connected, raw
 from tests.badinput.routes import CLUSTER, CONTAINER, HOST, SERVICE, Entry
 from tests.badinput.spoiling import spoil
 from tests.badinput.values import refusal_fault
-from tests.e2e.cluster import Cluster
+from tests.e2e.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -181,8 +182,11 @@ def test_bad_input_leaves_cluster_unchanged(cluster: Cluster) -> None:
         is_lasting = entry.path.startswith(lasting) or entry.path == "/shoal/v1/backup"
         if entry.model is not None and not is_lasting:
             post_sample(path, entry)
-    # An app takes variables and secrets before its first deploy.
-    assert ask(path, "DELETE", "/shoal/v1/apps/nosuch").status in (200, 404)
+    # An app takes variables, secrets and review apps before its first deploy.
+    reviews = partial(ask, path, "GET", "/shoal/v1/apps/nosuch/reviews")
+    for app in (*(review["App"] for review in reviews().said), "nosuch"):
+        assert ask(path, "DELETE", f"/shoal/v1/apps/{app}").status in (200, 404)
+    eventually(reviews, lambda answer: answer.said == [])
     big = {**SERVICE, "Labels": {"big": "x" * (MEGABYTE + 1)}}
     answer = ask(path, "POST", "/services/create", json.dumps(big).encode())
     assert answer.status == 400
