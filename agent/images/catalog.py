@@ -4,7 +4,8 @@ A `Catalog` is immutable: a change returns a new one, and the store uses it afte
 disk. It holds full references (`docker.io/library/x:latest`); users see familiar ones (`x`).
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Mapping
 
 import msgspec
 
@@ -60,6 +61,11 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     def manifests(self) -> tuple[str, ...]:
         return (self.manifest, *self.earlier_manifests)
 
+    @property
+    def needs(self) -> tuple[str, ...]:
+        """The ids of its parent and its stages, each once."""
+        return self.stages if self.parent in ("", *self.stages) else (self.parent, *self.stages)
+
 
 class _File(msgspec.Struct, frozen=True, kw_only=True):
     format: int
@@ -82,8 +88,11 @@ class Catalog:
         }
         return Catalog({**others, record.id: record})
 
-    def without(self, image_id: str) -> "Catalog":
-        return Catalog({key: value for key, value in self.records.items() if key != image_id})
+    def without(self, *image_ids: str) -> "Catalog":
+        records = dict(self.records)
+        for image_id in image_ids:
+            records.pop(image_id, None)
+        return Catalog(records)
 
     def visible(self) -> Iterable[ImageRecord]:
         return (record for record in self.records.values() if not record.doomed)
@@ -119,17 +128,21 @@ class Catalog:
             if record.id == other:
                 return True
             seen.add(record.id)
-            waiting += (record.parent, *record.stages)
+            waiting += record.needs
         return False
 
-    def unneeded_origins(self, record: ImageRecord) -> list[ImageRecord]:
-        """Return a removed image's parent and stages that are unnamed and unused."""
-        found = [self.records.get(image_id) for image_id in (record.parent, *record.stages)]
-        return [
-            origin
-            for origin in found
-            if origin and not (origin.tags or origin.digests or self.has_children(origin.id))
-        ]
+    def unneeded_origins(
+        self, record: ImageRecord, is_used: Callable[[str], object]
+    ) -> list[ImageRecord]:
+        """Return the unnamed parents and stages that only this image needs, children first."""
+        children = Counter(origin for each in self.records.values() for origin in each.needs)
+        found, waiting = list[ImageRecord](), [record]
+        while waiting:
+            found.append(waiting.pop())
+            children.subtract(found[-1].needs)
+            orphans = [self.records.get(key) for key in found[-1].needs if not children[key]]
+            waiting += [r for r in orphans if r and not (r.tags or r.digests or is_used(r.id))]
+        return found[1:]
 
     def find_by_name(self, full: str) -> ImageRecord | None:
         """Return the image with this full reference."""

@@ -4,7 +4,6 @@ import asyncio
 import sys
 import tempfile
 from collections.abc import Iterable
-from functools import lru_cache
 from pathlib import Path
 
 from agent.disk.state_files import empty
@@ -20,8 +19,6 @@ from agent.images.settings import ImageSettings
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.errors import InvalidArgument
 
-_KEPT_MANIFESTS = 1000
-
 
 class ImageContent:
     """Stores blobs and layers by digest; `ImageStore` handles names, records and locking."""
@@ -33,8 +30,8 @@ class ImageContent:
             root / "layers", self.tmp, self.blobs, settings.layers, settings.parallel_layers
         )
         self.leases = Leases()
-        # Each removal goes through the manifests of all images, which share most layers.
-        self._blobs_of = lru_cache(_KEPT_MANIFESTS)(self._read_blobs_of)
+        # By stored manifest. Each removal needs all, so a smaller cache would never hit.
+        self._layer_blobs: dict[str, tuple[str, ...]] = {}
 
     def prepare(self) -> None:
         """Create the directories, and delete unfinished work. Blocking."""
@@ -86,6 +83,7 @@ class ImageContent:
                 break
         freed, unused = set(), {digest for digest in candidates if digest not in self.leases}
         for digest in unused:
+            self._layer_blobs.pop(digest, None)
             self.blobs.delete(digest)
             if self.layers.has(digest):
                 freed.add(digest)
@@ -96,9 +94,13 @@ class ImageContent:
 
     def digests_of(self, record: ImageRecord, image: Image) -> set[str]:
         """Return the digests of an image's blobs, and its diff ids."""
-        present = filter(self.blobs.has, record.manifests)  # older versions keep only one
-        blobs = {blob for digest in present for blob in self._blobs_of(digest)}
+        blobs = {blob for digest in record.manifests for blob in self._blobs_of(digest)}
         return {*record.manifests, record.id, *record.indexes, *blobs, *image.layers}
 
-    def _read_blobs_of(self, manifest: str) -> tuple[str, ...]:
-        return tuple(sys.intern(layer.digest) for layer in self.manifest(manifest).layers)
+    def _blobs_of(self, manifest: str) -> tuple[str, ...]:
+        if manifest not in self._layer_blobs:
+            if not self.blobs.has(manifest):  # older versions keep only one of an image
+                return ()
+            layers = self.manifest(manifest).layers
+            self._layer_blobs[manifest] = tuple(sys.intern(layer.digest) for layer in layers)
+        return self._layer_blobs[manifest]

@@ -23,13 +23,13 @@ class ImagesInUse:
         self._images[owner] = (image_id, running)
 
     @contextmanager
-    def removing(self, image_id: str) -> Iterator[None]:
-        """Mark the image as being removed until the block ends, to block new users."""
-        self._being_removed.add(image_id)
+    def removing(self, *image_ids: str) -> Iterator[None]:
+        """Mark images as being removed until the block ends, to block new users."""
+        self._being_removed.update(image_ids)
         try:
             yield
         finally:
-            self._being_removed.discard(image_id)
+            self._being_removed.difference_update(image_ids)
 
     def is_being_removed(self, image_id: str) -> bool:
         return image_id in self._being_removed

@@ -5,7 +5,7 @@ untags the image; removing the last name also deletes it. The image of a stopped
 removed only by force, that of a running one never. The store calls this under its lock.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence, Set
 
 import msgspec
 
@@ -57,6 +57,20 @@ def decide_removal(
     if users and not force:
         raise _conflict(record, "must", _used_by("stopped", users[0]))
     return Removal(untagged=names, deleted=True)
+
+
+def deleted_in_order(
+    digests: Mapping[str, Set[str]], freed_layers: Set[str]
+) -> list[tuple[str, str]]:
+    """List deleted images, each before the layers that it was the last to have."""
+    last_owner = {
+        layer: image for image, own in digests.items() for layer in own & freed_layers
+    }
+    return [
+        ("Deleted", name)
+        for image, own in digests.items()
+        for name in (image, *sorted(layer for layer in own if last_owner.get(layer) == image))
+    ]
 
 
 def _by_name(

@@ -59,7 +59,7 @@ from agent.images.other_hosts import OtherHosts
 from agent.images.platforms import Platform
 from agent.images.pull import Puller, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
-from agent.images.removal import decide_removal
+from agent.images.removal import decide_removal, deleted_in_order
 from agent.images.settings import ImageSettings
 from agent.images.trust.image_trust import ImageTrust
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -400,18 +400,14 @@ class ImageStore:
         self, record: ImageRecord, *, prune_parents: bool = True
     ) -> builtins.list[tuple[str, str]]:
         """Delete an image and its unshared blobs. Returns the same pairs as `remove`."""
-        deleted = []
-        waiting = [record]
-        while waiting:
-            current = waiting.pop()
-            with self._in_use.removing(current.id):
-                needed = await asyncio.to_thread(self._digests_of, current)
-                await self._write_catalog(self._catalog.without(current.id), frees=True)
-            freed = await asyncio.to_thread(self._sweep, needed)
-            deleted += [("Deleted", digest) for digest in (current.id, *sorted(freed))]
-            origins = self._catalog.unneeded_origins(current) if prune_parents else ()
-            waiting += [origin for origin in origins if not self._in_use.users_of(origin.id)]
-        return deleted
+        going = [record]
+        if prune_parents:
+            going += self._catalog.unneeded_origins(record, self._in_use.users_of)
+        with self._in_use.removing(*(each.id for each in going)):
+            needed = await asyncio.to_thread(lambda: {r.id: self._digests_of(r) for r in going})
+            await self._write_catalog(self._catalog.without(*needed), frees=True)
+        freed = await asyncio.to_thread(self._sweep, set().union(*needed.values()))
+        return deleted_in_order(needed, freed)
 
     async def add_names(
         self,

@@ -10,6 +10,7 @@ import os
 import random
 import subprocess
 import tarfile
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -33,6 +34,13 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     ]
     cases += [(change, "buildkit") for change in BUILDKIT_CHANGES]
     metafunc.parametrize(("change", "protocol"), cases)
+
+
+@pytest.fixture(autouse=True)
+def _remove_images(host: Cluster) -> Iterator[None]:
+    """Without it, the long form leaves thousands of images to the next test file."""
+    yield
+    host.docker("m1", "image", "prune", "-f")
 
 
 def build(client: BuildKitClient, project: Project, *flags: str) -> str:

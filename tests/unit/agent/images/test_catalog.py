@@ -22,9 +22,16 @@ def test_build_stages_are_kept_as_long_as_the_image() -> None:
     assert catalog.has_children("stage")
     assert catalog.records["result"].stages == ("stage",)
     assert catalog.with_stages("result", ["stage"]) is catalog
-    without = catalog.without("result")
-    assert without.unneeded_origins(catalog.records["result"]) == [stage]
-    assert without.without("stage").unneeded_origins(stage) == []  # the base has a name
+    result = catalog.records["result"]
+    assert catalog.unneeded_origins(result, lambda _: False) == [stage]  # the base has a name
+    assert catalog.unneeded_origins(result, "stage".__eq__) == []
+
+
+def test_base_of_two_stages_goes_once_and_last() -> None:
+    records = _record("base"), _record("a", "base"), _record("b", "base"), _record("end", "a")
+    catalog = _catalog(*records).with_stages("end", ["a", "b"])
+    going = catalog.unneeded_origins(catalog.records["end"], lambda _: False)
+    assert [record.id for record in going] == ["b", "a", "base"]
 
 
 def test_stage_references_cannot_form_a_cycle() -> None:
