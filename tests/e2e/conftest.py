@@ -14,6 +14,8 @@ from tests.e2e.cluster import Cluster, build_images, eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 
 IMAGES = ("busybox-latest", "demo-sleep-1", "demo-web-1", "demo-web-2", "demo-fail-1")
+_SHARED = "all"
+"""Starts the names of sandboxes that outlive a test file. No other sandbox may begin so."""
 
 
 @pytest.fixture(scope="session")
@@ -32,7 +34,7 @@ class SharedCluster:
     def start(self) -> Cluster:
         """Return the running cluster, starting it if needed."""
         if self._running is None:
-            self._running = Cluster(self._given or f"e{os.getpid() % 100000}")
+            self._running = Cluster(self._given or f"{_SHARED}c{os.getpid() % 100000}")
             try:
                 self._prepare(self._running)
             except BaseException:
@@ -140,7 +142,7 @@ def _files_with(fixture: str, items: list[pytest.Item]) -> set[Path]:
 @pytest.fixture(scope="session")
 def shared_host(images: None) -> Iterator[Cluster]:
     """Yield a standalone host that test files share."""
-    found = Cluster(f"b{os.getpid() % 100000}")
+    found = Cluster(f"{_SHARED}h{os.getpid() % 100000}")
     try:
         found.up(1, 0, "--bare")
         found.load("busybox-latest")
