@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 
+from manager.store.raft_log import MIN_HEAP_BYTES
 from tests.e2e.cluster import Cluster, eventually
 from tests.e2e.leftovers import Things, descriptors, difference, memory, store, things
 
@@ -75,6 +76,8 @@ def test_containers_and_networks_leak_no_resources(
             name: round(mb - weight[host][name], 1) for name, mb in memory(two, host).items()
         }
         record_testsuite_property(host, {"descriptors": more, "memory in MB": grown})
+        # etcd keeps thousands of writes in its Raft log, up to this size.
+        assert grown.pop("etcd", 0) <= MIN_HEAP_BYTES >> 20
         assert all(megabytes <= GROWTH_MB for megabytes in grown.values()), (host, grown)
 
 
