@@ -47,6 +47,15 @@ def await_ready(cluster: Cluster) -> None:
     )
 
 
+def await_address(cluster: Cluster, host: str) -> None:
+    address = cluster.hosts[host]["address"]
+    inspect = ("node", "inspect", "-f", "{{.Status.Addr}} {{.ManagerStatus.Addr}}", host)
+    eventually(
+        lambda: cluster.docker("m2", *inspect, check=False).strip(),
+        lambda said: said == f"{address} {address}:2377",
+    )
+
+
 def move(cluster: Cluster, host: str, last: int) -> None:
     """Change the IP address of a host whose daemons are down, as DHCP would."""
     before = cluster.hosts[host]["address"]
@@ -73,14 +82,7 @@ def test_cluster_recovers_from_expired_certificates_and_new_ips(old: Cluster) ->
         old.sandbox("kill", host, "daemons")
         move(old, host, 70 + number)
         old.sandbox("start", host)
+        await_address(old, host)  # if both move before that, neither finds the other
         await_ready(old)
-    form = "{{.Status.Addr}} {{.ManagerStatus.Addr}}"
-    now = [old.hosts[host]["address"] for host in ("m1", "m2")]
-    eventually(
-        lambda: old.docker(
-            "m2", "node", "inspect", "-f", form, "m1", "m2", check=False
-        ).splitlines(),
-        lambda said: said == [f"{address} {address}:2377" for address in now],
-    )
     old.await_running("m1", "web", 3)
     assert before.keys() <= old.containers_of("web").keys(), "nothing was moved or restarted"
