@@ -103,13 +103,10 @@ class RunMounts:
         if mount.origin and not mount.source:  # its layers identify a whole image
             return sources.Source(path="", kind="dir", digest=origin.version, entries=())
         try:
-            [source] = await self._files.reader.find(
-                origin, lambda root, known: [sources.find_path(root, mount.source, known=known)]
-            )
+            return await _read_source(self._files, origin, mount.source)
         except (InvalidArgument, NotFound) as error:
             where = f"in {mount.origin}" if mount.origin else "in the build context"
             raise InvalidArgument(f"cannot mount /{mount.source} {where}: {error}") from error
-        return source
 
 
 class OpenMounts:
@@ -192,7 +189,7 @@ class OpenMounts:
             description = f"cached mount {mount.target}"
             if mount.id != posixpath.normpath(mount.target):
                 description += f' with id "{mount.id}"'
-            fill = partial(_fill_cache, opened)
+            fill = partial(_fill_cache, self._files, opened)
             using = self._caches.use(key, description, mount.sharing, fill)
             made.caches[key] = await made.stack.enter_async_context(using)
         made.bind(mount, made.caches[key])
@@ -293,14 +290,20 @@ class _Made:
         return full
 
 
-async def _fill_cache(opened: _OpenMount, directory: Path) -> None:
+async def _read_source(files: BuildFiles, origin: Origin, path: str) -> sources.Source:
+    [source] = await files.reader.find(
+        origin, lambda root, known: [sources.find_path(root, path, known=known)]
+    )
+    return source
+
+
+async def _fill_cache(files: BuildFiles, opened: _OpenMount, directory: Path) -> None:
     """Copy a cache's initial files, and set its owner and mode."""
     if opened.origin is not None:
-        root = opened.origin.root
-        source = await asyncio.to_thread(sources.find_path, root, opened.mount.source)
+        source = await _read_source(files, opened.origin, opened.mount.source)
         if source.kind != "dir":
             raise InvalidArgument(f"/{source.path} is not a directory: it cannot be a cache")
-        item = CopyItem(root=root, source=source, destination="/")
+        item = CopyItem(root=opened.origin.root, source=source, destination="/")
         await copy_files(directory, Copy(items=[item]))
     await asyncio.to_thread(_set_owner, directory, opened.mount, _CACHE_MODE)
 
