@@ -309,12 +309,14 @@ class _Step:
         return settled, False
 
     def _exit_time(self, task: Task, started: datetime) -> datetime:
-        """Return when a task exited: long before now, if there was no leader meanwhile.
+        """Return when a task exited. Its node's clock counts only if no leader was watching.
 
-        A node whose clock puts the exit before the start, or in the future, is not believed.
+        A leader would have dropped the slot when its watch ended.
         """
         reported = task.status.timestamp
-        return self._now if is_in_future(started, reported) else min(reported, self._now)
+        if self._now <= started + self._watch_duration() or is_in_future(started, reported):
+            return self._now
+        return min(reported, self._now)
 
     def _due(self, slot: UpdatedSlot) -> datetime:
         return _deadline(self._make.view, self._rule, slot)

@@ -4,6 +4,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -13,6 +14,9 @@ from manager.dispatcher.assignments import shared_assignments
 from manager.dispatcher.networks import NetworkAssignments
 from manager.ingress.backends import routed_ports
 from manager.serving import gets_requests
+from manager.store import keys
+from manager.store.codec import encode
+from manager.store.kv import Put
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
@@ -146,6 +150,21 @@ def test_next_leader_judges_an_exit_by_its_own_time(lasts: int, kept: str):
         assert (shop.running("web") == before) == (kept == "new")
 
     simulated(test)()
+
+
+@simulated
+async def test_slow_clock_of_a_node_does_not_turn_a_late_exit_into_an_early_one(
+    shop: AppCluster,
+):
+    slowly = {"deploy": {"replicas": 3, "update_config": {"delay": "60s"}}}
+    await released(shop, project(web=slowly | {"image": "old"}))
+    before = shop.running("web")
+    deploy = shop.start(shop.deploy(project(web=slowly | {"image": "new"})))
+    await asyncio.sleep(23)
+    (task,) = shop.running("web") - before
+    status = replace(CRASH, timestamp=shop.manager.clock.now() - timedelta(seconds=20))
+    await shop.manager.kv.txn((), (Put(keys.status_key(task).encode(), encode(status)),))
+    assert (await deploy).succeeded
 
 
 @pytest.mark.parametrize("seconds", [STARTING, STANDBY])
