@@ -26,7 +26,7 @@ def random_app(dice: random.Random) -> dict[str, Any]:
         waits = dice.sample(sorted(services), min(number, dice.randrange(3)))
         services[f"s{number}"] = service(
             *mounts,
-            cpus=dice.choice((0, 0, 0.4)),
+            cpus=dice.choice((0, 0, 0.33)),  # a node has room for a start-first update
             ports=loopback(number + 1) if dice.random() < 0.3 else [],
             depends_on={name: {"condition": "service_healthy"} for name in waits},
         )
