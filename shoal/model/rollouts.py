@@ -43,6 +43,10 @@ class StepState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, g
     failure: ServiceFailure | None = None
 
 
+OVERRIDDEN = 0
+"""As a step's `spec_version`: no service has this one, so every manager sees a change."""
+
+
 class StoredStep(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """The planned action on one service.
 
@@ -63,6 +67,11 @@ class StoredStep(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, 
     resets_edits: bool = False
     keeps_scale: bool = False
     now: StepState = StepState()
+
+    @property
+    def is_overridden(self) -> bool:
+        """Whether a client changed the service before its update, even to an earlier spec."""
+        return self.action == "update" and self.spec_version == OVERRIDDEN
 
 
 class RolloutResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

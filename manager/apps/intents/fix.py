@@ -8,11 +8,10 @@ from manager.apps.records.versions import current_specs, running_rollout, unwrit
 from manager.apps.specs.service_specs import named
 from manager.view import View
 from shoal.model.api.canaries import CanaryOptions
-from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import AppVersion, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.errors import Conflict
 from shoal.model.formats.wording import first_names
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import Phase
 from shoal.model.spec.service import ServiceSpec
 
 _NAMED = 5
@@ -34,24 +33,12 @@ def fix_intent(view: View, app: str, specs: Sequence[ServiceSpec], *, force: boo
 
 def _updating(view: View, app: str) -> Iterator[str]:
     if (rollout := running_rollout(view, app)) is not None:
-        unwritten = _left_to_write(view, rollout)
+        unwritten = unwritten_services(view, rollout)
         for name, step in rollout.services.items():
             has_failed = step.now.phase is Phase.FAILED or step.now.rolls_back_for
             is_done = step.action == "keep" and step.now.phase is Phase.SUCCEEDED
             if not (has_failed or is_done or name in unwritten):
                 yield name
-
-
-def _left_to_write(view: View, rollout: AppRollout) -> set[str]:
-    """Include the waiting services that a restart or a client has written meanwhile."""
-    version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
-    live, wanted = current_specs(view, rollout.app), version.services if version else {}
-    return unwritten_services(view, rollout) | {
-        name
-        for name, step in rollout.services.items()
-        if step.action != "keep" and step.now.phase is Phase.WAITING
-        if not is_same_spec(wanted.get(name), live.get(name))
-    }
 
 
 def check_fix(view: View, fix: Fix) -> None:
@@ -68,7 +55,7 @@ def check_deploy_goes_on(view: View, app: str, only: Collection[str] | None = No
     """Refuse to end a rollout that has services left to write; with `only`, one of those."""
     if (rollout := running_rollout(view, app)) is None:
         return
-    left = [n for n in _left_to_write(view, rollout) if only is None or n in only]
+    left = [n for n in unwritten_services(view, rollout) if only is None or n in only]
     if not left:
         return
     what = "preview" if rollout.canary.preview else "canary"

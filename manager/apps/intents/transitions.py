@@ -130,7 +130,8 @@ def specs_to_configure(view: View, history: History, now: datetime) -> Specs:
         return live
     unwritten = unwritten_services(view, rollout)
     if rollout.is_of_settings:
-        return {name: last.services[name] if name in unwritten else live[name] for name in live}
+        coming = {name for name in unwritten if not rollout.services[name].is_overridden}
+        return {name: last.services[name] if name in coming else live[name] for name in live}
     covered = rollout.services.keys() & last.services.keys()
     if unwritten or not all(is_same_spec(last.services[n], live.get(n)) for n in covered):
         advice = "try again when that has ended, or add --no-deploy and deploy again"

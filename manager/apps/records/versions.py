@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from manager.view import View
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import (
     ENGINE_API,
     AppVersion,
@@ -81,11 +82,19 @@ def followed_version(view: View, app: str, request_id: str) -> int:
 
 
 def unwritten_services(view: View, rollout: AppRollout) -> set[str]:
-    """Return the services that the rollout has yet to change."""
+    """Return the services that the rollout has yet to change.
+
+    That includes waiting ones which a restart or a client has written meanwhile.
+    """
+    version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
+    wanted = version.services if version else {}
     return {
         name
         for name, step in rollout.services.items()
         if step.action != "keep" and step.now.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD)
         if (service := view.service_named(name)) is None
         or service.spec_version == step.spec_version
+        or (
+            step.now.phase is Phase.WAITING and not is_same_spec(wanted.get(name), service.spec)
+        )
     }

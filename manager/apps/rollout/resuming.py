@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.rollout.logins import open_logins
-from manager.apps.rollout.scaling import UNWRITTEN, is_overridden
+from manager.apps.rollout.scaling import UNWRITTEN
 from manager.apps.specs.readiness import update_state
 from manager.control.credentials import seal_registry_auth
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -83,5 +83,5 @@ def _was_updated(view: View, step: ServiceStep, stored: StoredStep) -> bool:
     # A single write that rolls back has undone an earlier update, not this one.
     is_undone = writes > 1 and update_state(service) in ROLLBACK_STATES
     return (writes != 0 and service.spec == step.spec) or (
-        is_undone and not is_overridden(stored)
+        is_undone and not stored.is_overridden
     )

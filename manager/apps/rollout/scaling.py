@@ -16,16 +16,9 @@ from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Change, Update
 from shoal.model.objects import Service
-from shoal.model.rollouts import Phase, StoredStep
+from shoal.model.rollouts import OVERRIDDEN, Phase
 
 UNWRITTEN = (Phase.WAITING, Phase.CANARY, Phase.HELD)
-_OVERRIDDEN = 0
-"""As a step's `spec_version`: no service has this one, so every manager sees a change."""
-
-
-def is_overridden(step: StoredStep) -> bool:
-    """Whether a client has changed the service, even to an earlier spec, before its update."""
-    return step.action == "update" and step.spec_version == _OVERRIDDEN
 
 
 def overriding(view: View, before: Service, after: Service) -> Iterator[Change]:
@@ -34,8 +27,8 @@ def overriding(view: View, before: Service, after: Service) -> Iterator[Change]:
     if rollout is None or (step := rollout.services.get(name)) is None:
         return
     is_waiting = step.action == "update" and step.now.phase in UNWRITTEN
-    if is_waiting and not is_overridden(step) and not is_same_spec(before.spec, after.spec):
-        step = replace(step, spec_version=_OVERRIDDEN)
+    if is_waiting and not step.is_overridden and not is_same_spec(before.spec, after.spec):
+        step = replace(step, spec_version=OVERRIDDEN)
         yield Update(replace(rollout, services={**rollout.services, name: step}))
 
 
@@ -72,7 +65,7 @@ def scaled_rollout(view: View, before: Service, scaled: Service) -> Iterator[Cha
         services = {**version.services, name: with_scale_of(spec, scaled.spec)}
         yield Update(replace(version, services=services))
     if (step := rollout.services.get(name)) is not None:
-        planned = _OVERRIDDEN if is_overridden(step) else step.spec_version + writes
+        planned = OVERRIDDEN if step.is_overridden else step.spec_version + writes
         step = replace(step, spec_version=planned, keeps_scale=True)
         yield Update(replace(rollout, services={**rollout.services, name: step}))
     if (canary := view.keyed(Canary, before.id)) is not None and not canary.has_ended:

@@ -12,7 +12,6 @@ from manager.apps.records.observation import observed, with_unanswered
 from manager.apps.records.outcomes import with_verdict
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
-from manager.apps.rollout.scaling import is_overridden
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
@@ -88,7 +87,7 @@ class RolloutWriter(ServiceWriter):
         ):
             return
         # Without the mark, an earlier spec is that of an automatic rollback or a restart.
-        if is_overridden(planned) or not any(
+        if planned.is_overridden or not any(
             is_same_spec(version.services.get(step.spec.name), present.spec)
             for version in stored_versions(self._memory, self._app)
             if version.number <= self._rollout.app_version
