@@ -123,7 +123,8 @@ class State:
         behind = self._unreached() if self._may_be_mix() and self.maybe() else self._behind()
         behind, self.covered = behind - set(specs), frozenset(specs)
         on_trial = {s for s in SERVICES if self.last_good[s].image != self.specs[s].image}
-        if self.release == self.wanted and on_trial and on_trial.isdisjoint(specs):
+        changed = {s for s, spec in specs.items() if spec.image != self.specs[s].image}
+        if self.release == self.wanted and on_trial and on_trial.isdisjoint(changed):
             self.overtaken = self.wanted
         self.wanted = tuple(spec.image for spec in (self.specs | specs).values())
         self.asked = self.asked | {self.wanted: behind}
