@@ -203,7 +203,7 @@ def check_paused_and_failing(cluster: Cluster, dashboard: Dashboard) -> None:
     expect(card(dashboard, "Reboots").get_by_role("alert")).to_contain_text("has not returned")
     expect(card(dashboard, "Reboots")).to_contain_text("The schedule is paused")
     check_phone(dashboard)
-    dashboard.press("Dismiss")
+    dashboard.page.get_by_text("Dismiss", exact=True).click()  # toasts have such a button too
     dashboard.submit()
 
 
