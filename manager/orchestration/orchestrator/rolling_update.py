@@ -12,7 +12,7 @@ entry whose task was never created is dropped later.
 """
 
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 
 import msgspec
 
@@ -22,17 +22,14 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     awaited_tasks,
     is_restoring,
 )
-from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks
 from manager.orchestration.orchestrator.global_mode import constraints_of, takes_tasks_now
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
+from manager.orchestration.orchestrator.slot_monitor import SlotMonitor, deadline_of
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
     SlotKey,
-    awaits_reboot,
     by_slot,
-    creation_order,
-    ended_by_itself,
     is_finished,
     last_task,
     slot_key_of,
@@ -45,24 +42,19 @@ from manager.orchestration.orchestrator.update_rules import (
     rule_of,
     starts_first,
 )
-from manager.serving import AT_ONCE, awaits_successor
-from manager.start_failures import is_blamed_on_node
+from manager.serving import AT_ONCE
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
-from shoal.model.defaults import UpdateRule, is_job, longest_stop_time
+from shoal.model.defaults import is_job
 from shoal.model.ids import ConfigID, IdSource, NetworkID, NodeID, SecretID, ServiceID, TaskID
-from shoal.model.objects import EPOCH, Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
+from shoal.model.objects import Service, Task, UpdatedSlot, UpdateProgress, UpdateStatus
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, TaskState, UpdateState
 
 TasksBySlot = dict[SlotKey, list[Task]]
 _IN_PROGRESS = frozenset({UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED})
-CHECK_INTERVAL = timedelta(seconds=30)
-"""How often to check an overdue task that awaits its health check, since no event reports a
-failed start.
-"""
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -212,10 +204,11 @@ class _Step:
         self._rule = rule_of(self._service)
         self._is_at_once = self._status.message == AT_ONCE
         self._now = make.now
+        self._monitor = SlotMonitor(make.view, self._rule, outdated, make.now)
 
     def take(self, stored: Service | None) -> Decision:
         """Return this step's changes: the service's first, then each slot's."""
-        watched, failed = self._watch()
+        watched, failed = self._monitor.check(self._progress)
         culprit = next((task for task in failed if task not in self._progress.failed), None)
         self._progress = msgspec.structs.replace(self._progress, slots=watched, failed=failed)
         if culprit is not None and self._too_many(failed):
@@ -235,7 +228,7 @@ class _Step:
             self._service, update=self._progress, update_status=self._status
         )
         groups = [self._write(changed)] if changed != stored else []
-        wake = min(self._wakes(slots, waiting), default=None)
+        wake = min(self._monitor.wakes(slots, waiting), default=None)
         return Decision(groups=(*groups, *begun), wake_at=wake)
 
     def _write(self, service: Service) -> Group:
@@ -243,101 +236,8 @@ class _Step:
         status = service.update_status
         return Group((Update(changed),), reason=status.message if status is not None else "")
 
-    # -- slots in progress ----
-
-    def _watch(self) -> tuple[tuple[UpdatedSlot, ...], tuple[TaskID, ...]]:
-        """Return the slots to keep monitoring, and all tasks that have failed so far."""
-        failed = dict.fromkeys(self._progress.failed)
-        kept: list[UpdatedSlot] = []
-        for slot in map(self._by_own_clock, self._progress.slots):
-            task = self._make.view.task(slot.task)
-            settled, failure = slot.settled_at, False
-            if task is not None:
-                settled, failure = self._check_slot(slot, task)
-            if failure:
-                failed[slot.task] = None
-            if settled is None and not failure and (task is None or self._is_replaced(task)):
-                kept.extend(self._watch_moved_task(task))
-            elif settled is None or settled + self._watch_duration() > self._now:
-                kept.append(msgspec.structs.replace(slot, settled_at=settled))
-        return tuple(kept), tuple(failed)
-
-    def _is_replaced(self, task: Task) -> bool:
-        return not task.wanted or awaits_successor(self._make.view, task)
-
-    def _by_own_clock(self, slot: UpdatedSlot) -> UpdatedSlot:
-        """Restart a slot's times if they are in the future, or were used up by a reboot."""
-        task = self._make.view.task(slot.task)
-        is_excused = task is not None and awaits_reboot(task) and self._now >= self._due(slot)
-        if not is_excused and not is_in_future(slot.settled_at or slot.begun_at, self._now):
-            return slot
-        settled = None if slot.settled_at is None else self._now
-        return msgspec.structs.replace(slot, begun_at=self._now, settled_at=settled)
-
-    def _watch_moved_task(self, task: Task | None) -> Sequence[UpdatedSlot]:
-        """Watch the replacement of a task that was moved to another node before it ran."""
-        if task is None or slot_key_of(task) in self._outdated_slots:
-            return ()
-        successors = [
-            candidate
-            for candidate in self._make.view.tasks_of_service(task.service_id)
-            if not self._is_replaced(candidate) and slot_key_of(candidate) == slot_key_of(task)
-        ]
-        successor = max(successors, key=creation_order, default=None)
-        return (
-            (UpdatedSlot(task=successor.id, begun_at=self._now),)
-            if successor is not None
-            else ()
-        )
-
-    def _check_slot(self, slot: UpdatedSlot, task: Task) -> tuple[datetime | None, bool]:
-        """Return when a new task started or failed (else None), and whether it failed."""
-        settled = slot.settled_at
-        if is_blamed_on_node(self._make.view, task):
-            return None, False
-        if ended_by_itself(task):
-            if settled is None:
-                return self._now, True
-            return settled, self._exit_time(task, settled) < settled + self._rule.monitor
-        if settled is None and task.wanted:
-            if task.status.state is TaskState.RUNNING:
-                return self._now, False
-            if self._now >= self._due(slot) and (
-                self._rule.strict or not _awaits_health_check(task)
-            ):
-                return self._now, True
-        return settled, False
-
-    def _exit_time(self, task: Task, started: datetime) -> datetime:
-        """Return when a task exited. Its node's clock counts only if no leader was watching.
-
-        A leader would have dropped the slot when its watch ended.
-        """
-        reported = task.status.timestamp
-        if self._now <= started + self._watch_duration() or is_in_future(started, reported):
-            return self._now
-        return min(reported, self._now)
-
-    def _due(self, slot: UpdatedSlot) -> datetime:
-        return _deadline(self._make.view, self._rule, slot)
-
-    def _watch_duration(self) -> timedelta:
-        return max(self._rule.delay, self._rule.monitor)
-
     def _too_many(self, failed: Sequence[TaskID]) -> bool:
         return len(failed) / max(self._progress.total, 1) > self._rule.max_failure_ratio
-
-    def _wakes(self, slots: Sequence[UpdatedSlot], waiting: bool) -> list[datetime]:
-        found: list[datetime] = []
-        for slot in slots:
-            if slot.settled_at is None:
-                due = self._due(slot)
-                found.append(due if due > self._now else self._now + CHECK_INTERVAL)
-                continue
-            found.append(slot.settled_at + self._watch_duration())
-            if waiting:
-                found.append(slot.settled_at + self._rule.delay)
-        return [instant for instant in found if instant > self._now]
 
     # -- starting slots ----
 
@@ -465,30 +365,9 @@ def next_deadline(view: View, service: Service) -> datetime | None:
     """Return the earliest deadline among the new tasks of an update in progress."""
     slots = service.update.slots if service.update and _is_in_progress(service) else ()
     rule = rule_of(service)
-    return min((_deadline(view, rule, s) for s in slots if s.settled_at is None), default=None)
-
-
-def _deadline(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
-    """Return the deadline of a slot's new task, including the old task's stop time."""
-    task = view.task(slot.task)
-    if rule.strict or task is None:
-        return slot.begun_at + rule.deadline
-    before = view.task(task.replaces) if task.replaces is not None else None
-    since = max(slot.begun_at, _last_progress_at(task))
-    return since + rule.deadline + longest_stop_time((before or task).service_spec)
-
-
-def _last_progress_at(task: Task) -> datetime:
-    """Return the time of the agent's last progress report (each minute of a pull)."""
-    return task.status.timestamp if task.status.state >= TaskState.PREPARING else EPOCH
-
-
-def _awaits_health_check(task: Task) -> bool:
-    """Whether the task has started and awaits its health check, which has a timeout.
-
-    Only the agent knows that timeout, since an image can define its own health check.
-    """
-    return task.status.state is TaskState.STARTING and not task.status.err
+    return min(
+        (deadline_of(view, rule, s) for s in slots if s.settled_at is None), default=None
+    )
 
 
 def _missing_reference(view: View, spec: ServiceSpec) -> str:
