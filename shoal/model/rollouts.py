@@ -27,6 +27,10 @@ class Phase(StrEnum):
     FAILED = "failed"
 
 
+UNWRITTEN = (Phase.WAITING, Phase.CANARY, Phase.HELD)
+"""The phases before the rollout writes the service."""
+
+
 class StepState(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """How far one service's rollout is.
 

@@ -11,7 +11,7 @@ from shoal.model.apps.versions import (
 )
 from shoal.model.errors import NotFound
 from shoal.model.ids import NetworkID
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -91,7 +91,7 @@ def unwritten_services(view: View, rollout: AppRollout) -> set[str]:
     return {
         name
         for name, step in rollout.services.items()
-        if step.action != "keep" and step.now.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD)
+        if step.action != "keep" and step.now.phase in UNWRITTEN
         if (service := view.service_named(name)) is None
         or service.spec_version == step.spec_version
         or (

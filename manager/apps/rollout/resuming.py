@@ -7,7 +7,6 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.rollout.logins import open_logins
-from manager.apps.rollout.scaling import UNWRITTEN
 from manager.apps.specs.readiness import update_state
 from manager.control.credentials import seal_registry_auth
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
@@ -17,7 +16,7 @@ from shoal.model.apps.names import KEY_LABEL
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, Phase, StepState, StoredStep
+from shoal.model.rollouts import UNWRITTEN, AppRollout, Phase, StepState, StoredStep
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL
 

@@ -16,9 +16,7 @@ from shoal.model.autoscaling.settings import MANUAL_LABEL
 from shoal.model.canary.records import Canary
 from shoal.model.changes import Change, Update
 from shoal.model.objects import Service
-from shoal.model.rollouts import OVERRIDDEN, Phase
-
-UNWRITTEN = (Phase.WAITING, Phase.CANARY, Phase.HELD)
+from shoal.model.rollouts import OVERRIDDEN, UNWRITTEN
 
 
 def overriding(view: View, before: Service, after: Service) -> Iterator[Change]:
@@ -56,8 +54,12 @@ def still_updating(view: View, before: Service, scaled: Service) -> Service:
 
 
 def scaled_rollout(view: View, before: Service, scaled: Service) -> Iterator[Change]:
-    """Yield the changes that give the rollout the replicas, and hide the write from it."""
-    name, writes = before.spec.name, scaled.spec_version - before.spec_version
+    """Yield the changes that give the rollout the replicas, and hide the write from it.
+
+    A write that also restarts the service stays visible, as a restart alone does.
+    """
+    name = before.spec.name
+    writes = 0 if _restarts(before, scaled) else scaled.spec_version - before.spec_version
     if (rollout := running_rollout(view, app_of(before.spec.labels))) is None:
         return
     version = view.keyed(AppVersion, f"{rollout.app}/{rollout.app_version}")
@@ -80,7 +82,10 @@ def client_update(view: View, before: Service, after: Service) -> tuple[Change, 
     )
     if not (is_scale and running_rollout(view, app_of(old.labels)) and is_same_spec(old, new)):
         return Update(after), *overriding(view, before, after)
-    if old.task_template.force_update != new.task_template.force_update:
-        return (Update(after),)
-    scaled = still_updating(view, before, replace(after, spec=with_scale_of(old, new)))
-    return Update(scaled), *scaled_rollout(view, before, scaled)
+    if not _restarts(before, after):
+        after = still_updating(view, before, replace(after, spec=with_scale_of(old, new)))
+    return Update(after), *scaled_rollout(view, before, after)
+
+
+def _restarts(before: Service, after: Service) -> bool:
+    return before.spec.task_template.force_update != after.spec.task_template.force_update

@@ -41,7 +41,7 @@ from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service
-from shoal.model.rollouts import Phase, StepState
+from shoal.model.rollouts import UNWRITTEN, Phase, StepState
 from shoal.model.sidecars import owner_names
 from shoal.model.states import FailureAction, TaskState, UpdateOrder, UpdateState
 from shoal.model.validate.spec_errors import plain_sentence
@@ -158,7 +158,7 @@ class ServiceRollout:
     async def _advance(
         self, others: Mapping[str, "ServiceRollout"], budget: AddressBudget
     ) -> None:
-        if self.phase in (Phase.WAITING, Phase.CANARY, Phase.HELD):
+        if self.phase in UNWRITTEN:
             self.step = self._writer.refreshed(self.step)
         if self.phase is Phase.WAITING and await self._wake.is_pending(self.step):
             self.show("Waking", "the old version first")

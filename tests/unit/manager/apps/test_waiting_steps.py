@@ -12,6 +12,7 @@ from manager.control.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.versions import AppVersion
+from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.rollouts import AppRollout, Phase
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 
@@ -85,6 +86,15 @@ def test_waiting_deploy_goes_on_after_a_scale_or_restart(change):
         assert shop.images()["web"] == "web:3"
 
     run()
+
+
+@simulated
+async def test_waiting_deploy_keeps_replicas_that_came_with_a_restart(shop):
+    deploy, _ = await waiting_deploy(shop)
+    await docker(shop, with_replicas(with_force_update(shop.service("web").spec, 7), 3))
+    assert planned_phase(shop) is Phase.WAITING
+    assert (await deploy).succeeded
+    assert (shop.images()["web"], len(shop.running("web"))) == ("web:3", 3)
 
 
 async def waiting_behind_update(shop, image):
