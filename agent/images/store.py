@@ -233,6 +233,10 @@ class ImageStore:
 
     # -- use by containers -------------------------------------------------------------------
 
+    def can_acquire(self, image_id: str) -> bool:
+        """Whether the image exists, and its removal has not begun."""
+        return image_id in self._catalog.records and not self._in_use.is_being_removed(image_id)
+
     def acquire(
         self, image_id: str, owner: str, running: Callable[[], bool] = lambda: True
     ) -> None:
@@ -240,7 +244,7 @@ class ImageStore:
 
         `running` is called before a removal: force removes images of stopped containers only.
         """
-        if image_id not in self._catalog.records or self._in_use.is_being_removed(image_id):
+        if not self.can_acquire(image_id):
             raise NotFound(f"No such image: {image_id}")
         self._in_use.acquire(image_id, owner, running)
 

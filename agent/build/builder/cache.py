@@ -55,8 +55,14 @@ class BuildCache:
         """Return the newest cached image for this step and parent image, or None.
 
         A step that `is_constant` always gives the same result, so `--no-cache` does not rerun
-        it.
+        it. Acquire the image before the next `await`, or a prune may delete it.
         """
+        found = await self._search(parent, draft, is_constant=is_constant)
+        return found if found is not None and self._images.can_acquire(found.id) else None
+
+    async def _search(
+        self, parent: Image | None, draft: Draft, *, is_constant: bool
+    ) -> Image | None:
         if self._fresh is not None and not is_constant:
             image_id = self._fresh.get(keys_of_draft(draft)[0])
             with suppress(NotFound):

@@ -284,9 +284,9 @@ class StageBuilder:
         added = len(cached.layers) - (len(self.image.layers) if self.image else 0)
         if added > self._tools.copy_layers.max_layers(self.image):
             return False  # a shorter Dockerfile had room for that many
-        await self._tools.output.write(" ---> Using cache\n")
-        self.is_cached = True
         self._set_image(cached)
+        self.is_cached = True
+        await self._tools.output.write(" ---> Using cache\n")
         return True
 
     async def _commit(self, draft: Draft, mounted: MountedImage) -> None:

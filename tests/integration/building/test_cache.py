@@ -1,5 +1,6 @@
 """Build cache lookups among the images of a real store."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -78,6 +79,19 @@ async def test_no_cache_uses_only_renewed_and_constant_steps(
     assert await cache.find(None, draft) == renewed
     await images.remove(renewed.id)
     assert await cache.find(None, draft) is None
+
+
+@pytest.mark.parametrize("fresh", [None, {}])
+async def test_step_that_a_prune_is_deleting_is_a_cache_miss(
+    images: ImageStore, maker: ImageMaker, fresh: dict[str, str] | None
+) -> None:
+    draft, cache = step(None, "a"), BuildCache(images, maker, None, fresh=fresh)
+    built = await maker.make(draft, content("a"))
+    cache.add(draft, built)
+    async with asyncio.TaskGroup() as group:
+        group.create_task(images.remove(built.id))
+        await asyncio.sleep(0)
+        assert await cache.find(None, draft) is None
 
 
 async def test_steps_of_earlier_versions_are_not_used(
