@@ -110,7 +110,7 @@ class Catalog:
         if record is None:
             return self
         known = [stage for stage in stages if stage in self.records]
-        found = {stage for stage in known if not self._needs(stage, image_id)}
+        found = {stage for stage in known if not self._depends_on(stage, image_id)}
         if found <= set(record.stages):
             return self
         changed = msgspec.structs.replace(
@@ -118,7 +118,7 @@ class Catalog:
         )
         return self.with_record(changed)
 
-    def _needs(self, image_id: str, other: str) -> bool:
+    def _depends_on(self, image_id: str, other: str) -> bool:
         """Whether `other` is a direct or indirect parent or build stage of an image."""
         waiting, seen = [image_id], set[str]()
         while waiting:

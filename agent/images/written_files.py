@@ -12,6 +12,7 @@ from pathlib import Path
 
 import msgspec
 
+from agent.disk.layer_format import WHITEOUT
 from agent.disk.overlay_attributes import IMPURE, OPAQUE, ORIGIN
 
 _USUAL_KINDS = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
@@ -74,7 +75,7 @@ def _list_if_usual(root: Path) -> dict[str, os.stat_result] | None:
             status = found[path] = os.lstat(f"{root}{path}")
             if (
                 stat.S_IFMT(status.st_mode) not in _USUAL_KINDS
-                or name.startswith(".wh.")
+                or name.startswith(WHITEOUT)
                 or len(path) > USUAL_PATH_LENGTH
                 or set(os.listxattr(f"{root}{path}", follow_symlinks=False)) - _USUAL_ATTRIBUTES
             ):

@@ -17,6 +17,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from agent.build.builder.copy_plan import Member
+from agent.disk.layer_format import WHITEOUT
 
 _APART, _SMALL = 3, 12
 MAX_LAYERS = _APART + _SMALL + 1
@@ -41,7 +42,7 @@ def has_room(layers: int, steps: int) -> bool:
 
 def is_whiteout(member: Member) -> bool:
     """Whether a member's name would hide files of lower layers."""
-    return member.path.startswith(".wh.") or "/.wh." in member.path
+    return f"/{WHITEOUT}" in f"/{member.path}"
 
 
 def split(members: Sequence[Member]) -> list[Sequence[Member]]:

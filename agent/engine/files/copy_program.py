@@ -300,9 +300,7 @@ def _set_attributes(member: tarfile.TarInfo) -> None:
     """Set a member's xattrs. Call it after `chown`, which clears capabilities."""
     for key, value in member.pax_headers.items():
         attribute = key.removeprefix(_PAX_XATTR)
-        if attribute == key or attribute.startswith(layer_format.OVERLAY_ATTRIBUTES):
-            continue
-        if not attribute.startswith(layer_format.KEPT_ATTRIBUTES):
+        if attribute == key or not layer_format.is_layer_attribute(attribute):
             continue  # security labels and ACLs of another machine mean nothing here
         try:
             os.setxattr(member.name, attribute, os.fsencode(value), follow_symlinks=False)
