@@ -175,7 +175,7 @@ class Driver:
     async def _finish(self, group: ServiceGroup) -> None:
         phases = {name: service.phase for name, service in group.services.items()}
         has_failed = Phase.FAILED in phases.values()
-        steps = self._rollout.services.items()
+        steps = (self._writer.stored() or self._rollout).services.items()
         if deployed := {n for n, s in steps if s.resets_edits and phases[n] is Phase.SUCCEEDED}:
             records = AppRecords(self._operations, self._clock, self._rollout.app)
             await records.forget_edits(deployed, {name for name, s in steps if s.keeps_scale})

@@ -97,6 +97,20 @@ async def test_waiting_deploy_keeps_replicas_that_came_with_a_restart(shop):
     assert (shop.images()["web"], len(shop.running("web"))) == ("web:3", 3)
 
 
+@simulated
+async def test_next_deploy_warns_of_replicas_that_were_set_during_a_deploy(shop):
+    def document(db, web):
+        return project(db=db, web=after(web, "db") | {"deploy": {"replicas": 1}})
+
+    await shop.deploy(document("db", "web:1"))
+    deploy = shop.start(shop.deploy(document("slow", "web:2")))
+    await asyncio.sleep(5)
+    await scale(shop)
+    assert (await deploy).succeeded
+    (risk,) = await shop.risks(document("slow", "web:2"))
+    assert "undoes an edit" in risk
+
+
 async def waiting_behind_update(shop, image):
     """Begin a deploy of web:3 while the update of web to `image` is unfinished."""
     await (await begin(shop, "db", "web:1"))
