@@ -12,6 +12,7 @@ from manager.apps.records.versions import followed_version, overruled, stored_ve
 from manager.git.branches import UNFINISHED, queued, successor
 from manager.view import View, is_stopped
 from shoal.model.api.git_sources import LIVE, BranchState
+from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import ENGINE_API
 from shoal.model.git.jobs import Deployed, Failed, GitResult, Unconfirmed, Untouched
@@ -82,13 +83,18 @@ def _by_rollout(
         return replace(branch, state=state, message=message, ended=now, failures=0, deployed=0)
     if result is None:
         return branch
-    if not result.succeeded and any(
-        is_stopped(view, s) for s in view.services_of_app(branch.app)
-    ):
+    if not result.succeeded and _was_stopped_during(view, newest):
         return queued(branch, ids.new())
     if job is not None and job.result is None:  # it still writes the end of the log
         return branch
     return _by_job(branch, _as_result(result, rollout), now)
+
+
+def _was_stopped_during(view: View, rollout: AppRollout) -> bool:
+    """Whether a service is stopped, and was so by the rollout's last write."""
+    stopped = (s for s in view.services_of_app(rollout.app) if is_stopped(view, s))
+    stops = (view.keyed(ServiceStop, service.id) for service in stopped)
+    return any(stop is not None and stop.version <= rollout.version for stop in stops)
 
 
 def _as_result(result: RolloutResult, rollout: AppRollout | None) -> GitResult:
