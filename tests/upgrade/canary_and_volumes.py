@@ -17,7 +17,10 @@ services:
     image: demo/web:1
     volumes: [data:/data]
     stop_signal: SIGKILL
-    deploy: {update_config: {monitor: 1ms}, placement: {constraints: [node.role==worker]}}
+    deploy:
+      update_config: {monitor: 1ms}
+      placement:  # not by role, because the workers are promoted for a while
+        constraints: [node.hostname!=m1, node.hostname!=m2, node.hostname!=m3]
   web:
     image: demo/web:%s
     environment: {GREETING: "${GREETING}"}

@@ -52,8 +52,8 @@ def archive(tmp_path: Path):
     """An image of this machine's Traefik, as `docker save` writes it."""
     program, file = tool("traefik"), tmp_path / "traefik.tar"
     libc = re.findall(r"/\S+", subprocess.check_output(["ldd", "/bin/true"], text=True))
-    layer = subprocess.check_output(["tar", "-ch", program, *libc])
-    config = config_of(layer, Entrypoint=[str(program)], Cmd=None)
+    layer = subprocess.check_output(["tar", "-ch", *libc, "-C", program.parent, program.name])
+    config = config_of(layer, Entrypoint=[f"/{program.name}"], Cmd=None)
     file.write_bytes(docker_archive(layer, tags=(OLD_IMAGE,), config=config))
     yield file
     shutil.rmtree(tmp_path)  # with the registry's copy, over 500 MB
