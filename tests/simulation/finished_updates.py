@@ -8,6 +8,7 @@ checks that tasks with the right spec are never touched.
 from collections.abc import Iterable, Sequence
 
 from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, ended_by_itself
+from manager.view import is_shutting_down
 from shoal.model.defaults import is_job
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service, Task
@@ -52,7 +53,7 @@ def _left_out(truth: Truth, identity: NodeID) -> bool:
     """Whether the node is down or takes no tasks, so that its tasks are updated later."""
     node = truth.view.node(identity)
     paused = node is None or node.spec.availability != Availability.ACTIVE
-    return paused or truth.recently_unfit(identity)
+    return paused or is_shutting_down(truth.view, identity) or truth.recently_unfit(identity)
 
 
 def _over(service: Service) -> bool:
