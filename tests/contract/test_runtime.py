@@ -4,6 +4,7 @@ import asyncio
 import os
 import secrets
 import signal
+import stat
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
-from agent.runtime.oci.request import ContainerRequest
+from agent.runtime.oci.request import ContainerRequest, ResolvedMount
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
 from agent.runtime.runtime import (
     STDERR,
@@ -428,6 +429,25 @@ async def test_syscall_filter_capabilities_and_read_only_root_are_enforced(
     assert "touch:1" in out
     assert "CapEff:0000000000000001" in out
     assert "Seccomp:2" in out
+
+
+async def test_file_socket_and_directory_are_bound_read_only(
+    runtime: OciRuntime, make: Make, tmp_path: Path
+) -> None:
+    host = tmp_path / "host"
+    (host / "folder").mkdir(parents=True)
+    (host / "file").write_text("kept")
+    os.mknod(host / "socket", stat.S_IFSOCK)
+    mounts = tuple(
+        ResolvedMount(
+            source=str(path), target=f"/{path.name}", read_only=True, read_only_recursive=True
+        )
+        for path in host.iterdir()
+    )
+    request, _ = make("sh", "-c", "touch /file /folder/new; test -S /socket && cat /file")
+    bundle = make_bundle(replace(request, mounts=mounts), tmp_path / "bound")
+    code, out, err = await run(runtime, bundle)
+    assert (code, out, err.count("Read-only file system")) == (0, "kept", 2)
 
 
 async def test_cancelled_create_leaves_no_container(runtime: OciRuntime, make: Make) -> None:
