@@ -450,6 +450,19 @@ async def test_file_socket_and_directory_are_bound_read_only(
     assert (code, out, err.count("Read-only file system")) == (0, "kept", 2)
 
 
+async def test_options_of_a_tmpfs_replace_the_defaults(runtime: OciRuntime, make: Make) -> None:
+    tmpfs = {"/a": "", "/b": "exec", "/c": "suid,dev,ro,rw", "/d": "exec,noexec,ro"}
+    _, bundle = make("cat", "/proc/mounts", host=HostConfig(tmpfs=tmpfs))
+    rows = map(str.split, (await run(runtime, bundle))[1].splitlines())
+    flags = {"ro", "noexec", "nosuid", "nodev"}
+    assert {row[1]: flags & set(row[3].split(",")) for row in rows if row[1] in tmpfs} == {
+        "/a": flags - {"ro"},
+        "/b": {"nosuid", "nodev"},
+        "/c": {"noexec"},
+        "/d": flags,
+    }
+
+
 async def test_cancelled_create_leaves_no_container(runtime: OciRuntime, make: Make) -> None:
     _, bundle = make("sleep", "60")
     with pytest.raises(TimeoutError):

@@ -9,6 +9,9 @@ from shoal.model.errors import InvalidArgument
 
 SHM_SIZE = 64 << 20
 _TMPFS = ("noexec", "nosuid", "nodev")
+_FLAGS = ("exec", "suid", "dev", "atime", "diratime", "relatime", "strictatime", "mand")
+_PAIRS = (("ro", "rw"), ("sync", "async"), *((flag, f"no{flag}") for flag in _FLAGS))
+_OPPOSITES = dict(_PAIRS) | {other: one for one, other in _PAIRS}
 _PROPAGATIONS = {"private", "rprivate", "shared", "rshared", "slave", "rslave"}
 
 
@@ -105,4 +108,6 @@ def _files(request: ContainerRequest, taken: set[str]) -> list[dict[str, Any]]:
 
 
 def _mount(kind: str, source: str, target: str, options: list[str]) -> dict[str, Any]:
-    return {"type": kind, "source": source, "destination": target, "options": options}
+    """Of two opposite options only the later one is kept: crun 1.8 never clears a flag."""
+    kept = [word for i, word in enumerate(options) if _OPPOSITES.get(word) not in options[i:]]
+    return {"type": kind, "source": source, "destination": target, "options": kept}
