@@ -106,7 +106,9 @@ def _conflicts(host: HostConfig, update: ContainerUpdate) -> Iterator[tuple[obje
 
 def oci_limits(host: HostConfig, update: ContainerUpdate) -> dict[str, Any]:
     """Return the OCI resources for the runtime: all limits, and -1 for each removed one."""
-    found = {"pids": {"limit": -1}, **resources(host)}
+    found = resources(host)
+    if update.pids_limit is not None:
+        found.setdefault("pids", {"limit": -1})
     if update.memory_swap < 0:
         found["memory"] = {"swap": -1, **found.get("memory", {})}
     return found

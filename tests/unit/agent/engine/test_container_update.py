@@ -2,7 +2,7 @@
 
 import pytest
 
-from agent.engine.container_update import ContainerUpdate, apply, unchanged_warnings
+from agent.engine.container_update import ContainerUpdate, apply, oci_limits, unchanged_warnings
 from shoal.common.engine_http.body import decode
 from shoal.model.container import HostConfig, RestartPolicy
 from shoal.model.errors import Conflict
@@ -13,6 +13,11 @@ HOST = HostConfig(memory=100 << 20, memory_swap=200 << 20, cpu_shares=5, pids_li
 def test_omitted_settings_are_unchanged() -> None:
     assert apply(HOST, ContainerUpdate()) == HOST
     assert apply(HOST, ContainerUpdate(memory=50 << 20)).memory_swap == HOST.memory_swap
+
+
+def test_runtime_lifts_the_pids_limit_only_on_request() -> None:
+    assert "pids" not in oci_limits(HostConfig(), ContainerUpdate(cpu_shares=5))
+    assert oci_limits(HostConfig(), ContainerUpdate(pids_limit=0))["pids"] == {"limit": -1}
 
 
 def test_zero_or_negative_pids_limit_means_unlimited() -> None:
