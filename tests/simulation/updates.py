@@ -74,6 +74,8 @@ class Readiness:
         for event in revision.events:
             if isinstance(event.before, NodeMachine) and event.before.session:
                 self._shutdown_ended[event.before.id] = revision.at
+            if isinstance(event.after, Service) and event.after.update_status is None:
+                self._forget_failed_slots(event.after)
         tasks = [event for event in revision.events if isinstance(event.object, Task)]
         if not tasks:
             return
@@ -91,6 +93,13 @@ class Readiness:
                 if after.desired_state is not TaskState.READY:
                     self._released(after)
                 self._made(after, revision)
+
+    def _forget_failed_slots(self, service: Service) -> None:
+        """A user's update, even to the same spec, ends the delay after a task that failed."""
+        for task in self._truth.view.tasks_of_service(service.id):
+            down = self._down.get(slot_id := (service.id, slot_key_of(task)))
+            if down and down.settled and task.spec_version == down.version and task.ended:
+                del self._down[slot_id]
 
     # -- stops
 
