@@ -19,6 +19,7 @@ from agent.engine.container import Container
 from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import is_kept
 from agent.engine.mounts import project_volumes, propagation, requests
+from agent.engine.mounts.host_flags import with_host_flags
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.networks.links import Links
@@ -233,6 +234,11 @@ class BundlePreparer:
         # The container may have been created under another kernel.
         host, _ = without_unsupported(host, self._host_features.machine)
         variables = (*(record.config.env or ()), *container.secret_env)
+        binds = list(self._binds(container))
+        files = (
+            ResolvedMount(source=file.source, target=file.destination, read_only=not file.rw)
+            for file in record.files
+        )
         return ContainerRequest(
             id=record.id,
             config=msgspec.structs.replace(record.config, env=variables),
@@ -241,7 +247,7 @@ class BundlePreparer:
             cgroup=self._cgroup(record),
             user=rootfs.resolve_user(root, record.config.user, host.group_add or ()),
             hostname=record.config.hostname,
-            mounts=tuple(self._mounts(container)),
+            mounts=(*with_host_flags(binds, container.directory.parent.parent), *files),
             devices=tuple(_devices(host)),
             block_devices={
                 path: rootfs.block_device(path) for path in resources.block_devices(host)
@@ -256,7 +262,7 @@ class BundlePreparer:
             terminal_size=host.console_size,
         )
 
-    def _mounts(self, container: Container) -> Iterator[ResolvedMount]:
+    def _binds(self, container: Container) -> Iterator[ResolvedMount]:
         record = container.record
         requested = requests.bind_options(record.host_config)
         for mount in record.mounts:
@@ -269,10 +275,6 @@ class BundlePreparer:
                 read_only_recursive=submounts and self._host_features.recursive_read_only,
                 recursive=not options.non_recursive,
                 propagation=mount.propagation,
-            )
-        for file in record.files:
-            yield ResolvedMount(
-                source=file.source, target=file.destination, read_only=not file.rw
             )
 
     def _fill_volumes(self, root: Path, container: Container) -> None:

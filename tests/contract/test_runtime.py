@@ -5,12 +5,13 @@ import os
 import secrets
 import signal
 import stat
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from agent.engine.mounts.host_flags import with_host_flags
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedMount
@@ -25,6 +26,7 @@ from agent.runtime.runtime import (
 )
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.clock import SystemClock
+from shoal.common.linux import libc
 from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from tests.contract.busybox import make_bundle, make_request, make_rootfs
@@ -431,23 +433,43 @@ async def test_syscall_filter_capabilities_and_read_only_root_are_enforced(
     assert "Seccomp:2" in out
 
 
-async def test_file_socket_and_directory_are_bound_read_only(
-    runtime: OciRuntime, make: Make, tmp_path: Path
+@pytest.fixture
+def shared(tmp_path: Path) -> Iterator[Path]:
+    """A directory with a file, a socket, and the restricted mount `folder/disk`."""
+    directory = tmp_path / "shared"
+    (disk := directory / "folder/disk").mkdir(parents=True)
+    (directory / "file").write_text("kept")
+    os.mknod(directory / "socket", stat.S_IFSOCK)
+    libc.mount("tmpfs", disk, libc.MS_NOSUID | libc.MS_NOEXEC, "tmpfs")
+    yield directory
+    libc.detach_mount(disk)
+
+
+def with_binds(request: ContainerRequest, shared: Path, *names: str, **flags: bool) -> Bundle:
+    binds = [ResolvedMount(source=str(shared / n), target=f"/{n}", **flags) for n in names]
+    request = replace(request, mounts=with_host_flags(binds, shared.parent))
+    return make_bundle(request, shared.parent / "bound")
+
+
+async def test_file_socket_and_submounts_are_bound_read_only(
+    runtime: OciRuntime, make: Make, shared: Path
 ) -> None:
-    host = tmp_path / "host"
-    (host / "folder").mkdir(parents=True)
-    (host / "file").write_text("kept")
-    os.mknod(host / "socket", stat.S_IFSOCK)
-    mounts = tuple(
-        ResolvedMount(
-            source=str(path), target=f"/{path.name}", read_only=True, read_only_recursive=True
-        )
-        for path in host.iterdir()
-    )
-    request, _ = make("sh", "-c", "touch /file /folder/new; test -S /socket && cat /file")
-    bundle = make_bundle(replace(request, mounts=mounts), tmp_path / "bound")
+    script = "touch /file /folder/new /folder/disk/new; test -S /socket && cat /file"
+    request, _ = make("sh", "-c", script)
+    names = ("file", "socket", "folder")
+    bundle = with_binds(request, shared, *names, read_only=True, read_only_recursive=True)
     code, out, err = await run(runtime, bundle)
-    assert (code, out, err.count("Read-only file system")) == (0, "kept", 2)
+    assert (code, out, err.count("Read-only file system")) == (0, "kept", 3)
+
+
+async def test_writable_bind_keeps_the_restrictions_of_its_source(
+    runtime: OciRuntime, make: Make, shared: Path
+) -> None:
+    flags = libc.MS_REMOUNT | libc.MS_BIND | libc.MS_RDONLY | libc.MS_NOSUID | libc.MS_NOEXEC
+    libc.mount(None, shared / "folder/disk", flags)
+    request, _ = make("cat", "/proc/mounts")
+    _, out, _ = await run(runtime, with_binds(request, shared, "folder/disk"))
+    assert " /folder/disk tmpfs ro,nosuid,noexec," in out
 
 
 async def test_options_of_a_tmpfs_replace_the_defaults(runtime: OciRuntime, make: Make) -> None:

@@ -64,8 +64,18 @@ class Crun(OciProgram):
 
     @override
     def container_config(self, config: Mapping[str, Any]) -> Mapping[str, Any]:
-        mounts = [_without_recursion_of_file(mount) for mount in config.get("mounts", ())]
-        return _with_compiled_filter({**config, "mounts": mounts})
+        """Add the compiled seccomp filter, which crun also applies to each exec."""
+        seccomp = config.get("linux", {}).get("seccomp")
+        try:
+            program = compile_bpf(seccomp) if seccomp else None
+        except (OSError, ValueError) as error:
+            # crun reports an invalid profile, and a static crun has its own libseccomp.
+            _log.warning("leaving the seccomp filter to crun", reason=str(error))
+            return config
+        if program is None:
+            return config
+        annotation = {_BPF_ANNOTATION: base64.b64encode(program).decode()}
+        return {**config, "annotations": annotation | config.get("annotations", {})}
 
     @override
     def exec_process(self, process: Mapping[str, Any], root: Path) -> Mapping[str, Any]:
@@ -98,26 +108,3 @@ async def _wait_until_closed(fd: int) -> None:
     with select.epoll() as watch:
         watch.register(fd, 0)  # epoll always reports errors; no other event is needed
         await wait_until_readable(watch.fileno())
-
-
-def _without_recursion_of_file(mount: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Drop `rro` from the bind of a file, on which crun 1.8 fails. A file has no submounts."""
-    options, source = mount.get("options", ()), mount.get("source", "")
-    if "rro" not in options or os.path.isdir(source) or not os.path.exists(source):
-        return mount
-    return {**mount, "options": [option for option in options if option != "rro"]}
-
-
-def _with_compiled_filter(config: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Add the compiled seccomp filter, which crun also applies to each exec."""
-    seccomp = config.get("linux", {}).get("seccomp")
-    try:
-        program = compile_bpf(seccomp) if seccomp else None
-    except (OSError, ValueError) as error:
-        # crun reports an invalid profile, and a static crun has its own libseccomp.
-        _log.warning("leaving the seccomp filter to crun", reason=str(error))
-        return config
-    if program is None:
-        return config
-    annotation = {_BPF_ANNOTATION: base64.b64encode(program).decode()}
-    return {**config, "annotations": annotation | config.get("annotations", {})}

@@ -84,7 +84,7 @@ def _bind(mount: ResolvedMount) -> dict[str, Any]:
             f'invalid propagation mode "{propagation}": use one of {sorted(_PROPAGATIONS)}',
             field="HostConfig.Mounts",
         )
-    options = ["rbind" if mount.recursive else "bind", propagation]
+    options = ["rbind" if mount.recursive else "bind", propagation, *mount.flags]
     if mount.read_only:
         options += ["ro", "rro"] if mount.read_only_recursive else ["ro"]
     return _mount("bind", mount.source, mount.target, options)

@@ -28,6 +28,7 @@ class ResolvedMount(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         propagation: empty for `rprivate`.
         read_only_recursive: mounts below it are read-only too.
+        flags: further mount options, such as `nosuid`.
     """
 
     source: str
@@ -36,6 +37,7 @@ class ResolvedMount(msgspec.Struct, frozen=True, kw_only=True):
     propagation: str = ""
     recursive: bool = True
     read_only_recursive: bool = False
+    flags: tuple[str, ...] = ()
 
 
 class ResolvedDevice(msgspec.Struct, frozen=True, kw_only=True):
