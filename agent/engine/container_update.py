@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from agent.engine import restart_policy
-from agent.runtime.oci.resources import resources
+from agent.runtime.oci.resources import DEFAULT_PERIOD, resources
 from shoal.model.container import EngineJSON, HostConfig, RestartPolicy
 from shoal.model.errors import Conflict
 
@@ -109,6 +109,8 @@ def oci_limits(host: HostConfig, update: ContainerUpdate) -> dict[str, Any]:
     found = resources(host)
     if update.pids_limit is not None:
         found.setdefault("pids", {"limit": -1})
+    if update.cpu_quota < 0:  # on cgroup v2, crun lifts a quota only together with a period
+        found["cpu"] = {"period": DEFAULT_PERIOD, **found["cpu"]}
     if update.memory_swap < 0:
         found["memory"] = {"swap": -1, **found.get("memory", {})}
     return found

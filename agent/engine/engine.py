@@ -69,7 +69,6 @@ from agent.network.host_network import HostNetwork
 from agent.plugins.discovery import locations_of
 from agent.plugins.host import HostPlugins
 from agent.runtime.runtime import Attachment, Runtime
-from agent.runtime.task_controller import RuntimeFailure
 from agent.volumes.local_driver import Volumes
 from agent.volumes.seeding.seeder import Seeder
 from shoal.common.clock import Clock
@@ -77,7 +76,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
 from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerCreate
-from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from shoal.model.errors import Conflict, Internal, InvalidArgument, NotFound
 
 _log = structlog.get_logger(__name__)
 
@@ -394,7 +393,7 @@ class Engine:
                 await self.runtime.update(
                     container.id, container_update.oci_limits(host, requested)
                 )
-            except RuntimeFailure as error:  # mostly because the kernel lacks such a limit
+            except Internal as error:  # mostly because the kernel lacks such a limit
                 raise InvalidArgument(
                     f"Cannot update container {container.id}: {error}"
                 ) from error

@@ -65,6 +65,8 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
 def without_unsupported(host: HostConfig, machine: Machine) -> tuple[HostConfig, list[str]]:
     """Return the configuration without limits that the kernel lacks, and a warning for each."""
     requested = [field for field in _DISCARDED if getattr(host, field) not in _UNSET]
+    if host.memory_swappiness == 0:  # the only limit for which 0 is a value
+        requested.append("memory_swappiness")
     unsupported = [field for field in requested if field in machine.unsupported_limits]
     replacements = {field: _DISCARDED[field][0] for field in unsupported}
     if "memory" in unsupported and "memory_swap" in unsupported:

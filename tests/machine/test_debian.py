@@ -207,6 +207,14 @@ def test_container_resource_limits_are_applied_and_enforced(machine: Machine) ->
     machine.run("docker rm -f changed greedy")
 
 
+def test_swappiness_is_discarded_and_a_cpu_quota_is_lifted(machine: Machine) -> None:
+    flags = "--name lifted --memory-swappiness 0 --cpu-quota 50000"
+    assert "swappiness discarded" in machine.run(f"docker run -d {flags} busybox sleep 100000")
+    machine.run("docker update --cpu-quota -1 lifted")
+    assert machine.run("docker exec lifted cat /sys/fs/cgroup/cpu.max") == "max 100000"
+    machine.run("docker rm -f lifted")
+
+
 def test_image_with_the_systems_glibc_and_tar_is_built_and_deployed(machine: Machine) -> None:
     machine.run(f"dpkg -s curl || apt-get install -y curl </dev/null\n{_APP}")
     machine.run("cd /tmp/site && shoal deploy </dev/null")

@@ -12,7 +12,7 @@ from shoal.model.container import HostConfig, ThrottleDevice
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 
-_PERIOD = 100_000  # microseconds, as Docker uses for NanoCpus
+DEFAULT_PERIOD = 100_000  # microseconds, as Docker uses for NanoCpus
 
 _NULL = (("c", 1, 5), ("c", 1, 3), ("c", 1, 9), ("c", 1, 8), ("c", 5, 0), ("c", 5, 1))
 _BASE_RULES = (
@@ -110,8 +110,8 @@ def _cpu(host: HostConfig) -> dict[str, Any]:
         "realtimeRuntime": host.cpu_realtime_runtime,
     }
     if host.nano_cpus:
-        cpu["period"] = _PERIOD
-        cpu["quota"] = host.nano_cpus * _PERIOD // 1_000_000_000
+        cpu["period"] = DEFAULT_PERIOD
+        cpu["quota"] = host.nano_cpus * DEFAULT_PERIOD // 1_000_000_000
     return {key: value for key, value in cpu.items() if value}
 
 

@@ -19,6 +19,13 @@ def test_unsupported_limits_are_dropped_with_warnings() -> None:
     assert without_unsupported(host, Machine()) == (host, [])
 
 
+def test_swappiness_of_zero_is_discarded_without_kernel_support() -> None:
+    machine = Machine(unsupported_limits=frozenset({"memory_swappiness"}))
+    left, (warning,) = without_unsupported(HostConfig(memory_swappiness=0), machine)
+    assert left == HostConfig()
+    assert "swappiness discarded" in warning
+
+
 def test_unset_unsupported_limits_cause_no_warning() -> None:
     host = HostConfig(memory_swappiness=-1, oom_kill_disable=False)
     unsupported_limits = frozenset({"memory_swappiness", "oom_kill_disable", "memory_swap"})
