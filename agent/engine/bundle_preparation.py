@@ -7,7 +7,7 @@ Called by `container_start` before each start, and by `execs`.
 import asyncio
 import platform
 import posixpath
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
@@ -19,7 +19,7 @@ from agent.engine.container import Container
 from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import is_kept
 from agent.engine.mounts import project_volumes, propagation, requests
-from agent.engine.mounts.host_flags import with_host_flags
+from agent.engine.mounts.host_flags import fit_local_bind, fit_remote_bind
 from agent.engine.mounts.plugin_volumes import PluginVolumeMounts
 from agent.engine.mounts.volumes_with_options import VolumeMounts
 from agent.engine.networks.links import Links
@@ -163,7 +163,8 @@ class BundlePreparer:
                 apparmor.profile_for, container.record.host_config
             )
         container.change(apparmor_profile=profile)
-        return await asyncio.to_thread(self._bundle, container, endpoint, netns)
+        mounts = await self._mounts(container)
+        return await asyncio.to_thread(self._bundle, container, endpoint, netns, mounts)
 
     async def exec_process(
         self, container: Container, request: ExecRequest, user: str
@@ -198,7 +199,13 @@ class BundlePreparer:
             remote_mounts=record.remote_mounts,
         )
 
-    def _bundle(self, container: Container, endpoint: Endpoint | None, netns: str) -> Bundle:
+    def _bundle(
+        self,
+        container: Container,
+        endpoint: Endpoint | None,
+        netns: str,
+        mounts: tuple[ResolvedMount, ...],
+    ) -> Bundle:
         record, host = container.record, container.record.host_config
         propagation.check(record.mounts, container.directory.parent.parent)
         root = container.directory / ROOT / rootfs.MERGED
@@ -209,6 +216,7 @@ class BundlePreparer:
         directory = hosts_and_resolv_conf.directory(container)
         request = msgspec.structs.replace(
             request,
+            mounts=mounts,
             netns=netns,
             namespaces=self._shared_namespaces.namespaces(host),
             shm=self._shared_namespaces.shm(container),
@@ -234,11 +242,6 @@ class BundlePreparer:
         # The container may have been created under another kernel.
         host, _ = without_unsupported(host, self._host_features.machine)
         variables = (*(record.config.env or ()), *container.secret_env)
-        binds = list(self._binds(container))
-        files = (
-            ResolvedMount(source=file.source, target=file.destination, read_only=not file.rw)
-            for file in record.files
-        )
         return ContainerRequest(
             id=record.id,
             config=msgspec.structs.replace(record.config, env=variables),
@@ -247,7 +250,6 @@ class BundlePreparer:
             cgroup=self._cgroup(record),
             user=rootfs.resolve_user(root, record.config.user, host.group_add or ()),
             hostname=record.config.hostname,
-            mounts=(*with_host_flags(binds, container.directory.parent.parent), *files),
             devices=tuple(_devices(host)),
             block_devices={
                 path: rootfs.block_device(path) for path in resources.block_devices(host)
@@ -262,13 +264,13 @@ class BundlePreparer:
             terminal_size=host.console_size,
         )
 
-    def _binds(self, container: Container) -> Iterator[ResolvedMount]:
-        record = container.record
+    async def _mounts(self, container: Container) -> tuple[ResolvedMount, ...]:
+        record, found = container.record, list[ResolvedMount]()
         requested = requests.bind_options(record.host_config)
         for mount in record.mounts:
             options = requested.get(mount.destination, BindOptions())
             submounts = not (options.non_recursive or options.read_only_non_recursive)
-            yield ResolvedMount(
+            bind = ResolvedMount(
                 source=self.prepared_mounts.source(container, mount),
                 target=mount.destination,
                 read_only=not mount.rw,
@@ -276,6 +278,16 @@ class BundlePreparer:
                 recursive=not options.non_recursive,
                 propagation=mount.propagation,
             )
+            if not record.is_remote(mount):
+                bind = await asyncio.to_thread(fit_local_bind, bind)
+            elif mount.type == "bind" or mount.subpath:  # others are directories
+                bind = await fit_remote_bind(bind, self.plugin_mounts.children)
+            found.append(bind)
+        found += (
+            ResolvedMount(source=file.source, target=file.destination, read_only=not file.rw)
+            for file in record.files
+        )
+        return tuple(found)
 
     def _fill_volumes(self, root: Path, container: Container) -> None:
         """Copy the image's content at each new volume's destination into the volume.

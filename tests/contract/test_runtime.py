@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.engine.mounts.host_flags import with_host_flags
+from agent.engine.mounts.host_flags import fit_local_bind, fit_remote_bind
+from agent.plugins.mount_children import MountChildren
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedMount
@@ -447,7 +448,7 @@ def shared(tmp_path: Path) -> Iterator[Path]:
 
 def with_binds(request: ContainerRequest, shared: Path, *names: str, **flags: bool) -> Bundle:
     binds = [ResolvedMount(source=str(shared / n), target=f"/{n}", **flags) for n in names]
-    request = replace(request, mounts=with_host_flags(binds, shared.parent))
+    request = replace(request, mounts=tuple(map(fit_local_bind, binds)))
     return make_bundle(request, shared.parent / "bound")
 
 
@@ -460,6 +461,18 @@ async def test_file_socket_and_submounts_are_bound_read_only(
     bundle = with_binds(request, shared, *names, read_only=True, read_only_recursive=True)
     code, out, err = await run(runtime, bundle)
     assert (code, out, err.count("Read-only file system")) == (0, "kept", 3)
+
+
+async def test_remote_source_gets_the_options_of_a_local_one(shared: Path) -> None:
+    (shared / "link").symlink_to("folder")
+    async with MountChildren() as children:
+        for name in ("file", "socket", "folder", "link"):
+            bind = ResolvedMount(
+                source=str(shared / name), target="/a", read_only=True, read_only_recursive=True
+            )
+            fitted = await fit_remote_bind(bind, children)
+            assert fitted == fit_local_bind(bind)
+            assert fitted.read_only_recursive == (name in ("folder", "link"))
 
 
 async def test_writable_bind_keeps_the_restrictions_of_its_source(

@@ -1,34 +1,44 @@
-"""Fits binds to the host's mounts, so that runc and crun give the same result. Blocking.
+"""Fits a bind's options to its source, so that crun gives the same result as runc.
 
-It reads the mount table and never the sources, which may hang.
+crun clears each flag of a writable bind that is not named, and 1.8 fails to make a file
+read-only recursively.
 """
 
-from collections.abc import Sequence
-from pathlib import Path
+import os
+import stat
 
 from msgspec.structs import replace
 
-from agent.plugins.remote_mounts import RemoteMounts
+from agent.plugins.mount_children import MountChildren
 from agent.runtime.oci.request import ResolvedMount
-from shoal.common.linux.mountinfo import Mount, mount_containing, mounts
 
-_RESTRICTIONS = ("ro", "nosuid", "nodev", "noexec")
-
-
-def with_host_flags(binds: Sequence[ResolvedMount], root: Path) -> tuple[ResolvedMount, ...]:
-    """Return the binds as the OCI runtime gets them. `root` is the agent's directory."""
-    if not binds:
-        return ()
-    remote, table = RemoteMounts(root), mounts()
-    return tuple(_fitted(bind, remote.resolve(bind.source), table) for bind in binds)
+_RESTRICTIONS = {
+    "ro": os.ST_RDONLY,
+    "nosuid": os.ST_NOSUID,
+    "nodev": os.ST_NODEV,
+    "noexec": os.ST_NOEXEC,
+}
 
 
-def _fitted(bind: ResolvedMount, source: Path, table: Sequence[Mount]) -> ResolvedMount:
-    if bind.read_only:  # crun 1.8 fails to make a file read-only recursively
-        below = f"{str(source).rstrip('/')}/"
-        has_submounts = any(str(mount.mount_point).startswith(below) for mount in table)
-        return replace(bind, read_only_recursive=bind.read_only_recursive and has_submounts)
-    # runc leaves the flags of a writable bind alone; crun clears those that are not named.
-    holder = mount_containing(source, table)
-    flags = holder.flags if holder is not None else ()
-    return replace(bind, flags=tuple(flag for flag in _RESTRICTIONS if flag in flags))
+def fit_local_bind(bind: ResolvedMount) -> ResolvedMount:
+    """Return a bind whose source cannot hang, as the OCI runtime gets it. Blocking."""
+    try:
+        if bind.read_only:
+            is_directory = stat.S_ISDIR(os.stat(bind.source).st_mode)
+            return bind if is_directory else replace(bind, read_only_recursive=False)
+        flags = os.statvfs(bind.source).f_flag
+    except OSError:
+        return bind  # the runtime reports it, in Docker's words
+    return replace(
+        bind, flags=tuple(name for name, bit in _RESTRICTIONS.items() if flags & bit)
+    )
+
+
+async def fit_remote_bind(bind: ResolvedMount, children: MountChildren) -> ResolvedMount:
+    """Return a bind whose source may hang. Its flags stay unknown."""
+    try:
+        if bind.read_only and not await children.exists(f"{bind.source}/."):
+            return replace(bind, read_only_recursive=False)
+    except OSError:
+        return bind  # the runtime reports it, in Docker's words
+    return bind

@@ -38,6 +38,7 @@ class PluginVolumeMounts:
 
     def __init__(self, plugins: HostPlugins, prepared: PreparedMounts) -> None:
         self._plugins = plugins
+        self.children = plugins.children
         self.prepared = prepared
 
     async def mount(self, container: Container, root: Path) -> None:

@@ -21,7 +21,6 @@ class Mount(Struct, frozen=True, kw_only=True):
         propagation: peer groups of the mount, such as `shared:1` or `master:2`.
         device: `major:minor` of the file system.
         root: the path within the file system that is mounted; not `/` for a bind mount.
-        flags: options of this mount, such as `ro` and `nosuid`.
     """
 
     mount_point: Path
@@ -30,11 +29,7 @@ class Mount(Struct, frozen=True, kw_only=True):
     propagation: tuple[str, ...] = ()
     device: str = ""
     root: Path = Path("/")
-    flags: tuple[str, ...] = ()
-
-    @property
-    def is_read_only(self) -> bool:
-        return "ro" in self.flags
+    is_read_only: bool = False
 
 
 def mounts(text: str | None = None) -> list[Mount]:
@@ -54,7 +49,7 @@ def mounts(text: str | None = None) -> list[Mount]:
                 propagation=tuple(fields[6:]),
                 device=fields[2],
                 root=_path(fields[3]),
-                flags=tuple(fields[5].split(",")),
+                is_read_only="ro" in fields[5].split(","),
             )
         )
     return found
@@ -85,6 +80,5 @@ def filesystem_at(path: Path, among: Iterable[Mount]) -> str:
 
 def mount_containing(path: Path, among: Iterable[Mount]) -> Mount | None:
     """Return the mount that contains a path, which must have no symlinks."""
-    places = {path, *path.parents}
-    holding = [mount for mount in among if mount.mount_point in places]
+    holding = [mount for mount in among if mount.mount_point in (path, *path.parents)]
     return max(reversed(holding), key=lambda each: len(each.mount_point.parts), default=None)
