@@ -127,7 +127,7 @@ def test_host_runs_out_of_memory_under_buffered_writes(machine: Machine) -> None
 
 
 def test_silent_copy_is_dropped_although_the_volume_is_full_of_dirty_pages(
-    machine: Machine, record_property: Callable[[str, str], None]
+    machine: Machine, record_testsuite_property: Callable[[str, str], None]
 ) -> None:
     """The store must record the drop on the same host, which throttles writers of any disk."""
     machine.run("echo $((16 << 20)) >/proc/sys/vm/dirty_bytes")
@@ -136,7 +136,7 @@ def test_silent_copy_is_dropped_although_the_volume_is_full_of_dirty_pages(
         sleep 3; link=$(ls -d /run/shoal/replicated/*/link-*); kill -STOP {_SERVER}; SECONDS=0
         while [ -d $link ]; do [ $SECONDS -lt 300 ]; sleep 1; done; echo $SECONDS
     """)
-    record_property("seconds until the drop", seconds)
+    record_testsuite_property("seconds until the drop", seconds)
     log(machine, "dropped")
     stop_writer(machine)
     machine.run("echo 20 >/proc/sys/vm/dirty_ratio")
