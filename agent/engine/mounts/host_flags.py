@@ -36,8 +36,10 @@ def fit_local_bind(bind: ResolvedMount) -> ResolvedMount:
 
 async def fit_remote_bind(bind: ResolvedMount, children: MountChildren) -> ResolvedMount:
     """Return a bind whose source may hang. Its flags stay unknown."""
+    if not (bind.read_only and bind.read_only_recursive):
+        return bind
     try:
-        if bind.read_only and not await children.exists(f"{bind.source}/."):
+        if not await children.exists(f"{bind.source}/."):
             return replace(bind, read_only_recursive=False)
     except OSError:
         return bind  # the runtime reports it, in Docker's words
