@@ -212,7 +212,8 @@ class State:
             self.is_refused = True
             return False
         is_repeated = specs == {service: step.spec for service, step in self.steps.items()}
-        if is_repeated and canary == self.canary and self.maybe():
+        follows = (canary, "auto") if command == "rollback" else (canary,)
+        if is_repeated and self.canary in follows and self.maybe():
             return True  # it follows the running rollout
         self._cut_short()
         if self.from_git and not (command in ("settings", "deploy") and self.maybe()):
