@@ -35,7 +35,7 @@ def cluster(release: Version, network: str) -> Iterator[MeshCluster]:
     build_images()
     found = MeshCluster(f"u{os.getpid() % 100000}")
     found.shoal = (str(release.shoal),)
-    down = (*found.shoal, "sandbox", "down", "--name", found.name)
+    down = (str(TODAY.shoal), "sandbox", "down", "--name", found.name)
     with watchdog(DEFAULT_BASE / found.name, 850, down):
         try:
             found.up(3, 2, *(["--mesh"] if network == "mesh" else []))

@@ -178,6 +178,7 @@ def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
     finally:
         for connections in found.calls.values():
             connections.close()
+        cluster.shoal = (str(TODAY.shoal),)  # 0.3.0 would leave the hosts' reset buttons
         cluster.sandbox("down")
 
 
