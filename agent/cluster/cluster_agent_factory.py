@@ -1,5 +1,6 @@
 """Builds a `ClusterAgent` for `host_cluster` from this host's engine, images and network."""
 
+import asyncio
 import random
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -133,6 +134,9 @@ class ClusterAgentFactory:
         agent.routes = lambda: self._network.routes
         self._network.report_changed = agent.description_changed
         self._engine.plugins.changed = agent.description_changed
+        self._engine.volumes.created = partial(
+            asyncio.get_running_loop().call_soon_threadsafe, agent.description_changed
+        )
         return agent
 
     def _with_keepalived(

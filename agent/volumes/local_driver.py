@@ -65,6 +65,7 @@ class Volumes:
         closed: by volume name, why the replicator lets nothing new use it.
         changing: likewise, for a volume whose directory or placeholder is being replaced.
         children: runs work on the files of replicated volumes.
+        created: called, in any thread, after `ensure` or a plugin has added a named volume.
     """
 
     def __init__(self, directory: Path, clock: Clock) -> None:
@@ -80,6 +81,7 @@ class Volumes:
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
         self.children = ChildCalls()
+        self.created: Callable[[], object] = lambda: None
         self._others: Sequence[tuple[Volume, bool]] = ()
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
@@ -168,8 +170,10 @@ class Volumes:
     def report_also(self, others: Sequence[tuple[Volume, bool]]) -> None:
         """Add plugin volumes to the report, each with whether its data is local."""
         with self._lock:
-            self._others = others
+            has_grown, self._others = len(others) > len(self._others), others
             self._changes += 1
+        if has_grown:
+            self.created()
 
     def get(self, name: str) -> Volume:
         """Return a volume by name, or raise NotFound."""
@@ -267,6 +271,8 @@ class Volumes:
                 self.check_open(name)
                 self._volumes[name] = self._make(name, labels, options or {})
                 self._changes += 1
+                if ANONYMOUS not in labels:
+                    self.created()
             if claimed_by:
                 self._claims.setdefault(claimed_by, set()).add(name)
             return self._volumes[name]

@@ -43,3 +43,22 @@ def test_service_is_pinned_to_its_volume_until_explicitly_moved(cluster: Cluster
     eventually(lambda: [cluster.run(h, *remove).returncode == 0 for h in ("w1", "w2")], all)
     claims = (cluster.etcd_directory("m1"), "get", "--prefix", "shoal/volume-claim/ledger/")
     eventually(lambda: cluster.etcdctl(*claims), lambda stored: not stored)
+
+
+def test_managers_learn_of_a_new_volume_without_a_heartbeat(cluster: Cluster) -> None:
+    """Otherwise the next command could start a service on another node, without the data."""
+    reports = (cluster.etcd_directory("m1"), "get", "--prefix", "shoal/node-volumes/")
+    names = ("fresh-1", "fresh-2")  # the new heartbeat period causes one report itself
+    before = cluster.docker(
+        "m1", "info", "-f{{.Swarm.Cluster.Spec.Dispatcher.HeartbeatPeriod}}"
+    ).strip()
+    cluster.docker("m1", "swarm", "update", "--dispatcher-heartbeat=1m")
+    try:
+        for name in names:
+            cluster.docker("w2", "volume", "create", name)
+            eventually(
+                lambda: cluster.etcdctl(*reports), lambda seen, name=name: name in seen, 20
+            )
+    finally:
+        cluster.docker("m1", "swarm", "update", f"--dispatcher-heartbeat={before}")
+        cluster.docker("w2", "volume", "rm", "-f", *names)
