@@ -129,6 +129,11 @@ class ClusterAgentFactory:
         agent.on_denial = self.floating.withdraw
         worker.assign_replication = self.replication.assign
         self.replication.join(host, current, agent.description_changed)
+        self._connect_reports(agent)
+        return agent
+
+    def _connect_reports(self, agent: ClusterAgent) -> None:
+        """Give the agent the host's reports, and wake it when one changes."""
         agent.volumes = self._volumes
         agent.machine = self.machine.report
         agent.routes = lambda: self._network.routes
@@ -137,7 +142,6 @@ class ClusterAgentFactory:
         self._engine.volumes.created = partial(
             asyncio.get_running_loop().call_soon_threadsafe, agent.description_changed
         )
-        return agent
 
     def _with_keepalived(
         self, proxies: Proxies, controllers: EngineControllers, worker: Callable[[], Worker]
