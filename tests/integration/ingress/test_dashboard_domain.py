@@ -21,6 +21,7 @@ from shoal.model.objects import ManagerInfo
 from shoal.model.spec.node import NodeSpec
 from tests.builders import make_node
 from tests.integration.ingress.test_traefik import backend, started
+from tests.integration.ingress.tls_backend import tls_backend
 from tests.loopback import free_port
 from tests.unit.manager.ingress.apps import Apps, labelled
 
@@ -61,13 +62,8 @@ async def manager(
     async def answer(request: web.BaseRequest) -> web.StreamResponse:
         return web.json_response({"name": f"m{number}", **request.headers})
 
-    runner = web.ServerRunner(web.Server(answer), shutdown_timeout=0.1)
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, f"127.0.0.{number}", port, ssl_context=context).start()
+    async with tls_backend(answer, context, f"127.0.0.{number}", port):
         yield
-    finally:
-        await runner.cleanup()
 
 
 def new_authority() -> AccessAuthority:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from agent.ingress.default_certificate import self_signed
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from tests.integration.ingress.test_traefik import backend, started
+from tests.integration.ingress.tls_backend import tls_backend
 from tests.unit.manager.ingress.apps import labelled
 from tests.unit.manager.ingress.canaries import CanaryApps
 
@@ -26,23 +27,16 @@ async def test_only_tls_port_gets_tls_with_domain_as_sni(
     async def answer(request: web.BaseRequest) -> web.StreamResponse:
         return web.json_response({"name": request.scheme})
 
-    runner = web.ServerRunner(web.Server(answer))
-    await runner.setup()
-    try:
-        await web.TCPSite(runner, "127.0.0.1", 0, ssl_context=context).start()
-        port = runner.addresses[0][1]
-        async with backend("plain") as plain:
-            spec = labelled("x_a", f"a.test:{port},b.test:{plain}")
-            spec = replace(spec, labels={**spec.labels, TLS_PORT_LABEL: str(port)})
-            with contextmanager(started)(tmp_path) as traefik:
-                apps = CanaryApps()
-                service = apps.add(spec)
-                await traefik.load(apps)
-                assert (await traefik.seen("https://a.test"))["name"] == "https"
-                assert (await traefik.seen("https://b.test"))["name"] == "plain"
-                apps.add_canary(service, ("127.0.0.1",), share=100)
-                await traefik.load(apps)
-                assert (await traefik.seen("https://a.test"))["name"] == "https"
-    finally:
-        await runner.cleanup()
+    async with tls_backend(answer, context) as port, backend("plain") as plain:
+        spec = labelled("x_a", f"a.test:{port},b.test:{plain}")
+        spec = replace(spec, labels={**spec.labels, TLS_PORT_LABEL: str(port)})
+        with contextmanager(started)(tmp_path) as traefik:
+            apps = CanaryApps()
+            service = apps.add(spec)
+            await traefik.load(apps)
+            assert (await traefik.seen("https://a.test"))["name"] == "https"
+            assert (await traefik.seen("https://b.test"))["name"] == "plain"
+            apps.add_canary(service, ("127.0.0.1",), share=100)
+            await traefik.load(apps)
+            assert (await traefik.seen("https://a.test"))["name"] == "https"
     assert set(names) == {"a.test"}
