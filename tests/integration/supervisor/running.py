@@ -115,6 +115,21 @@ def until(condition: Callable[[], bool], log: Path | None = None, limit: float =
     return True
 
 
+def command_line(pid: int) -> list[str]:
+    return _given_at_start(pid, "cmdline")
+
+
+def environment(pid: int) -> list[str]:
+    return _given_at_start(pid, "environ")
+
+
+def _given_at_start(pid: int, name: str) -> list[str]:
+    """Wait for the file: it is empty until `exec` is done, and the parent goes on earlier."""
+    file = Path(f"/proc/{pid}/{name}")
+    until(lambda: bool(file.read_bytes()))
+    return file.read_text().split("\0")
+
+
 def gone(pid: int, limit: float = 30) -> bool:
     """Whether a process exits within the time limit; waits on its pidfd."""
     try:

@@ -17,7 +17,13 @@ from manager.store.kv import Put
 from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.model.errors import AlreadyExists, FailedPrecondition, Unavailable
 from shoal.model.ids import ClusterID, NodeID
-from tests.integration.supervisor.running import RunningHost, gone, host
+from tests.integration.supervisor.running import (
+    RunningHost,
+    command_line,
+    environment,
+    gone,
+    host,
+)
 
 pytestmark = pytest.mark.root
 
@@ -236,11 +242,3 @@ async def test_a_restarted_manager_finds_its_member_running(
         await one.member.start()
         with pytest.raises(FailedPrecondition, match="the last manager"):
             await one.group.remove((await one.kv.status()).member, {"node1"})
-
-
-def environment(pid: int) -> list[str]:
-    return Path(f"/proc/{pid}/environ").read_text().split("\0")
-
-
-def command_line(pid: int) -> list[str]:
-    return Path(f"/proc/{pid}/cmdline").read_text().split("\0")

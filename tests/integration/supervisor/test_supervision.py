@@ -12,7 +12,13 @@ import pytest
 from shoal.common.cluster.advertise import Advertised, save_choice
 from shoal.common.host.mesh_file import mesh_device
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE
-from tests.integration.supervisor.running import RunningHost, gone, host
+from tests.integration.supervisor.running import (
+    RunningHost,
+    command_line,
+    environment,
+    gone,
+    host,
+)
 
 pytestmark = pytest.mark.root
 PROGRAMS = "tests.integration.supervisor.programs"
@@ -125,7 +131,7 @@ def test_systemd_is_notified_when_the_agent_reports_ready(
         with host(tmp_path / "host") as running:
             running.ask("agent", {"start_manager": True})
             etcd = running.ask("agent", {"start_etcd": etcd_command(21387)})["pids"][2]
-            assert b"NOTIFY_SOCKET" not in Path(f"/proc/{etcd}/environ").read_bytes()
+            assert not any("NOTIFY_SOCKET" in variable for variable in environment(etcd))
             refused = running.ask("manager", {"ready": True})["error"]
             assert refused == (
                 "the manager may not report that the host is ready: only the agent may"
@@ -138,10 +144,10 @@ def test_one_time_etcd_flags_are_dropped_on_restart(tmp_path: Path) -> None:
     with host(tmp_path) as running:
         order = {"start_etcd": etcd_command(21386), "once": ["--force-new-cluster"]}
         first = running.ask("agent", order)["pids"][2]
-        assert b"--force-new-cluster" in Path(f"/proc/{first}/cmdline").read_bytes()
+        assert "--force-new-cluster" in command_line(first)
         os.kill(first, signal.SIGKILL)
         second = running.wait_pid("etcd", first)
-        assert b"--force-new-cluster" not in Path(f"/proc/{second}/cmdline").read_bytes()
+        assert "--force-new-cluster" not in command_line(second)
         assert "--force-new-cluster" not in json.dumps(roles(running))
 
 
