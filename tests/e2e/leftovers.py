@@ -4,6 +4,7 @@ import json
 import os
 import subprocess
 from collections import Counter
+from collections.abc import Iterator
 from pathlib import Path
 
 from tests.e2e.cluster import Cluster
@@ -81,6 +82,12 @@ def difference(before: Things, after: Things) -> dict[str, dict[str, list[str]]]
     return found
 
 
+def paths_under(directory: Path) -> Iterator[Path]:
+    """List a tree that a running host changes. `rglob` fails if a directory goes meanwhile."""
+    for parent, directories, files in os.walk(directory):
+        yield from (Path(parent, name) for name in (*directories, *files))
+
+
 def _lines(*words: str) -> list[str]:
     done = subprocess.run(words, capture_output=True, text=True, timeout=30, check=True)
     # Ignore the bridge's carrier state when comparing routes.
@@ -109,7 +116,7 @@ def _cgroups(prefix: str) -> list[str]:
     return sorted(
         str(found.relative_to(CGROUPS))
         for root in roots
-        for found in (root / "shoal" / prefix).rglob("*")
+        for found in paths_under(root / "shoal" / prefix)
         if found.is_dir()
     )
 
@@ -134,5 +141,5 @@ def _processes(directory: Path, netns: str) -> list[str]:
 def _folders(directory: Path) -> list[str]:
     """List the host's files, except the store and the logs of ended tasks."""
     kept = (("state", "etcd"), ("state", "task-logs"))
-    found = (path.relative_to(directory) for path in directory.rglob("*"))
+    found = (path.relative_to(directory) for path in paths_under(directory))
     return sorted(str(path) for path in found if path.parts[:2] not in kept)

@@ -4,10 +4,12 @@ import json
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 
 import pytest
 
 from tests.e2e.cluster import Cluster, container_of, eventually, pid_of, vip_of
+from tests.e2e.leftovers import paths_under
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 
@@ -112,12 +114,12 @@ def known_words(cluster: Cluster, host: str, *words: str) -> set[str]:
     """Return the words that occur in a host's files, devices or nftables rules."""
     netns = f"/run/netns/{cluster.hosts[host]['netns']}"
     run = cluster.run_directory(host)
-    texts = [
-        path.read_bytes()
-        for directory in (run, run.with_name("state"))
-        for path in directory.rglob("*")
-        if path.is_file() and "images" not in path.relative_to(directory).parts
-    ]
+    texts = []
+    for directory in (run, run.with_name("state")):
+        for path in paths_under(directory):
+            if path.is_file() and "images" not in path.relative_to(directory).parts:
+                with suppress(FileNotFoundError):
+                    texts.append(path.read_bytes())
     for command in (
         ("ip", "-d", "link"),
         ("ip", "-4", "neigh"),
