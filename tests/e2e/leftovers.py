@@ -84,7 +84,12 @@ def difference(before: Things, after: Things) -> dict[str, dict[str, list[str]]]
 
 def paths_under(directory: Path) -> Iterator[Path]:
     """List a tree that a running host changes. `rglob` fails if a directory goes meanwhile."""
-    for parent, directories, files in os.walk(directory):
+
+    def raise_unless_gone(error: OSError) -> None:
+        if not isinstance(error, FileNotFoundError):
+            raise error
+
+    for parent, directories, files in os.walk(directory, onerror=raise_unless_gone):
         yield from (Path(parent, name) for name in (*directories, *files))
 
 

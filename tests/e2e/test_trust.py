@@ -26,6 +26,7 @@ from shoal.common.pki.identity import Identity, IdentityStore
 from shoal.common.pki.tls import client_context
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
 from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.leftovers import paths_under
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 
@@ -87,6 +88,7 @@ class Doors:
                 timeout=aiohttp.ClientTimeout(5),
             ) as answer,
         ):
+            await answer.read()
             return answer.status
 
     async def _call(self, who: Identity, call: Callable[[Any], Awaitable[object]]) -> None:
@@ -351,7 +353,7 @@ def test_host_that_left_can_join_another_cluster_as_a_manager(two: Cluster) -> N
 def managers_secrets(cluster: Cluster, host: str) -> list[str]:
     """List the files that only a manager may have on disk."""
     directory = cluster.run_directory(host).with_name("state") / "manager"
-    return sorted(path.name for path in directory.glob("*"))
+    return sorted(path.name for path in paths_under(directory))
 
 
 def members(cluster: Cluster, host: str) -> list[str]:

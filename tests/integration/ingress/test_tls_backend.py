@@ -12,8 +12,23 @@ from tests.integration.ingress.tls_backend import tls_backend
 from tests.tls_authority import TlsAuthority
 
 
+@pytest.fixture
+def accepted(monkeypatch: pytest.MonkeyPatch) -> list[socket.socket]:
+    connections, accept = [], socket.socket.accept
+
+    def record(listener: socket.socket) -> tuple[socket.socket, object]:
+        connection, peer = accept(listener)
+        connections.append(connection)
+        return connection, peer
+
+    monkeypatch.setattr(socket.socket, "accept", record)
+    return connections
+
+
 @pytest.mark.parametrize("handshake", [True, False], ids=["after handshake", "before"])
-async def test_connection_of_a_silent_client_is_closed(tmp_path: Path, handshake: bool) -> None:
+async def test_connection_of_a_silent_client_is_closed(
+    tmp_path: Path, handshake: bool, accepted: list[socket.socket]
+) -> None:
     authority, serving = TlsAuthority(tmp_path), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     serving.load_cert_chain(*authority.sign("server"))
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -23,10 +38,8 @@ async def test_connection_of_a_silent_client_is_closed(tmp_path: Path, handshake
     ) as client:
         async with tls_backend(AsyncMock(), serving) as port:
             await asyncio.to_thread(client.connect, ("127.0.0.1", port))
+            while not accepted:  # noqa: ASYNC110
+                await asyncio.sleep(0.005)
             if handshake:
                 await asyncio.to_thread(client.do_handshake)
-        with socket.fromfd(client.fileno(), client.family, client.type) as tcp:
-            tcp.settimeout(10)
-            while tcp.recv(4096):  # session tickets
-                pass
-            assert tcp.recv(1) == b""
+        assert [connection.fileno() for connection in accepted] == [-1]

@@ -69,13 +69,13 @@ def packet_socket(device: str) -> socket.socket:
 def userspace_programs(prefix: str) -> set[int]:
     """Return the PIDs of `wireguard-go` for devices with this prefix."""
     found = set()
-    for cmdline in Path("/proc").glob("[0-9]*/cmdline"):
+    for process in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
-            words = cmdline.read_bytes().split(b"\0")
+            words = (process / "cmdline").read_bytes().split(b"\0")
             if words[0].endswith(b"wireguard-go") and any(
                 word.startswith(prefix.encode()) for word in words
             ):
-                found.add(int(cmdline.parent.name))
+                found.add(int(process.name))
     return found
 
 

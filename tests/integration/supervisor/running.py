@@ -124,7 +124,7 @@ def environment(pid: int) -> list[str]:
 
 
 def _given_at_start(pid: int, name: str) -> list[str]:
-    """Wait for the file: it is empty until `exec` is done, and the parent goes on earlier."""
+    """Wait for the file: the supervisor reports a PID during `exec`, when it is empty."""
     file = Path(f"/proc/{pid}/{name}")
     until(lambda: bool(file.read_bytes()))
     return file.read_text().split("\0")
