@@ -12,9 +12,10 @@ from pathlib import Path
 
 from typing_extensions import override
 
+from tests.debian_root import ENDS_WITH_CALLER
 from tests.laptop import SSH_OPTIONS
 from tests.loopback import free_port
-from tests.machine.image import CHECKOUT, ENDS_WITH_CALLER, READY, Image
+from tests.machine.image import CHECKOUT, READY, Image
 from tests.scratch_system import Shell
 
 _MEMORY_MB = 2048

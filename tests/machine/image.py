@@ -5,7 +5,6 @@ without a network, so apt's cache holds the packages that they will install.
 """
 
 import hashlib
-import os
 import shutil
 import subprocess
 import sys
@@ -15,6 +14,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from shoal.cli.install.packages import HOST_PACKAGES
+from tests.debian_root import bootstrap, run_logged
 from tests.packages import GIT, checkout_files
 from tests.upgrade.versions import FIRST
 
@@ -70,9 +70,6 @@ _CHROOT = """
 mount -t proc none "$1/proc"; mount --rbind /dev "$1/dev"
 exec chroot "$1" sh -ec "$2"
 """
-ENDS_WITH_CALLER = ("setpriv", "--pdeathsig", "KILL")
-# No mount or process outlives the command or its caller, however they exit.
-_CONFINED = (*ENDS_WITH_CALLER, "unshare", "--mount-proc", "--pid", "--kill-child")
 
 
 class Image(Struct, frozen=True, kw_only=True):
@@ -94,13 +91,13 @@ def image(release: str, package: Path, preparation: str, directory: Path) -> Ima
     root, log, disk, key = (directory / name for name in ("root", "log", "disk", "key"))
     checkout = root / CHECKOUT.lstrip("/")
     try:
-        _run(log, "cp", "-a", str(system), str(root))
-        _run(log, "cp", "-a", "--parents", *sources(), "build/images", str(checkout))
+        run_logged(log, "cp", "-a", str(system), str(root))
+        run_logged(log, "cp", "-a", "--parents", *sources(), "build/images", str(checkout))
         shutil.copy(package, checkout)
-        _run(log, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
+        run_logged(log, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
         _settle(root, key.with_suffix(".pub").read_text())
         _inside(log, root, f"{_SERVICES}cd {CHECKOUT}\n{preparation}")
-        _run(log, "mkfs.ext4", "-q", "-d", str(root), str(disk), _DISK_SIZE)
+        run_logged(log, "mkfs.ext4", "-q", "-d", str(root), str(disk), _DISK_SIZE)
     finally:
         shutil.rmtree(root, ignore_errors=True)
     return Image(disk=disk, kernel=next(system.glob("boot/vmlinuz*")), key=key)
@@ -130,23 +127,21 @@ def _kept(name: str, make: Callable[[Path], None]) -> Path:
 
 def _bootstrap(log: Path, root: Path, release: str, packages: str) -> Path:
     """Create a root directory and return the empty checkout directory in it."""
-    flags = ("--variant=minbase", "--skip=cleanup/apt/lists", f"--include={packages}")
-    _run(log, "mmdebstrap", *flags, release, str(root))
-    _as_here(root)
+    bootstrap(log, root, release, packages, "--skip=cleanup/apt/lists")
     checkout = root / CHECKOUT.lstrip("/")
     checkout.mkdir()
     return checkout
 
 
 def _inside(log: Path, root: Path, script: str) -> None:
-    _run(log, "sh", "-ec", _CHROOT, "chroot", str(root), script)
+    run_logged(log, "sh", "-ec", _CHROOT, "chroot", str(root), script)
 
 
 def _make_first_version(directory: Path) -> None:
     root, log, archive = directory / "root", directory / "log", str(directory / "first.tar")
     checkout = _bootstrap(log, root, "bookworm", _BASE)
-    _run(log, *GIT, "archive", "-o", archive, FIRST)
-    _run(log, "tar", "-xf", archive, "-C", str(checkout))
+    run_logged(log, *GIT, "archive", "-o", archive, FIRST)
+    run_logged(log, "tar", "-xf", archive, "-C", str(checkout))
     dependencies = f"apt-get -qq install --no-install-recommends {' '.join(HOST_PACKAGES)}"
     _inside(log, root, f"{CHECKOUT}/scripts/install --sandbox; {dependencies}")
 
@@ -157,24 +152,7 @@ def _make_system(release: str, directory: Path) -> None:
     _inside(log, root, _DOWNLOAD)
     pip = (sys.executable, "-m", "pip", "install", "--only-binary=:all:", "--no-compile")
     target = (f"--python-version={RELEASES[release]}", f"--target={root}{TEST_LIBRARIES}")
-    _run(log, *pip, *target, *_LIBRARIES.split())
-
-
-def _as_here(root: Path) -> None:
-    """Copy this machine's DNS, CA, pip and apt settings into the root."""
-    kept = ("etc/resolv.conf", "etc/ssl/certs/ca-certificates.crt", "etc/pip.conf")
-    for name in (*kept, *(f"etc/apt/apt.conf.d/{p.name}" for p in _apt_settings())):
-        if Path("/", name).exists():
-            (root / name).parent.mkdir(parents=True, exist_ok=True)
-            (root / name).unlink(missing_ok=True)
-            shutil.copy(Path("/", name), root / name)
-
-
-def _apt_settings() -> list[Path]:
-    """List apt's download and signature settings; others are machine-specific."""
-    places = Path("/etc/apt/apt.conf.d").glob("*")
-    words = ("Acquire::", "APT::Get::AllowUnauthenticated")
-    return [file for file in places if any(word in file.read_text() for word in words)]
+    run_logged(log, *pip, *target, *_LIBRARIES.split())
 
 
 def _settle(root: Path, public_key: str) -> None:
@@ -185,21 +163,3 @@ def _settle(root: Path, public_key: str) -> None:
     (root / "etc/systemd/system/ssh.service.d").mkdir(exist_ok=True)
     (root / "etc/systemd/system/ssh.service.d/announce.conf").write_text(_ANNOUNCE)
     (root / "etc/systemd/system/eth0.service").write_text(_NETWORK)
-
-
-def _run(log: Path, *command: str) -> None:
-    environment = {**os.environ, "HOME": "/root", "LC_ALL": "C.UTF-8"}
-    environment |= {"TMPDIR": "/tmp", "DEBIAN_FRONTEND": "noninteractive"}
-    environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    environment["PATH"] = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-    with log.open("ab") as file:
-        done = subprocess.run(
-            (*_CONFINED, *command),
-            cwd=ROOT,
-            stdin=subprocess.DEVNULL,
-            stdout=file,
-            stderr=subprocess.STDOUT,
-            env=environment,
-            check=False,
-        )
-    assert done.returncode == 0, f"{command[0]} failed:\n{log.read_text()[-3000:]}"
