@@ -14,7 +14,8 @@ _CONFINED = (*ENDS_WITH_CALLER, "unshare", "--mount-proc", "--pid", "--kill-chil
 def bootstrap(log: Path, root: Path, release: str, packages: str, *flags: str) -> None:
     """Create a root directory with apt and these packages, separated by commas."""
     minimal = ("--variant=minbase", f"--include={packages}")
-    run_logged(log, "mmdebstrap", *minimal, *flags, release, str(root))
+    settings = (f"--aptopt={file}" for file in _apt_settings())
+    run_logged(log, "mmdebstrap", *minimal, *settings, *flags, release, str(root))
     _as_here(root)
 
 
