@@ -43,6 +43,8 @@ _FLAGS = {
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
 _MOUNT_SECONDS = MOUNT_SECONDS - 10
+_WITH_MOUNT_CALL = ("env", "LIBMOUNT_FORCE_MOUNT2=always")
+"""Since version 2.39, mount(8) would use fsconfig(2), which limits a value to 255 bytes."""
 """Mount timeout: enough for a server to spin up its disks, but below the caller's."""
 
 Resolve = Callable[[str], str]
@@ -143,7 +145,7 @@ def _mount_by_program(source: MountSource, mountpoint: Path) -> str:
         table.flush()
         internal = ("--internal-only",) if source.without_helper else ()
         command = ["mount", *internal, "--fstab", table.name, "--", str(mountpoint)]
-        answer = run_program(command, seconds=_MOUNT_SECONDS)
+        answer = run_program([*_WITH_MOUNT_CALL, *command], seconds=_MOUNT_SECONDS)
     if answer.status == 0:
         return ""
     # Only the first line: the second one just points to dmesg.

@@ -50,6 +50,20 @@ async def test_removing_a_bind_volume_keeps_the_host_directory(
     assert "v" not in [volume.name for volume in volumes]
 
 
+async def test_option_of_over_255_bytes_is_mounted(volumes: Volumes, tmp_path: Path) -> None:
+    layers = [tmp_path / (name * 150) for name in "ab"]
+    for layer in layers:
+        layer.mkdir()
+        (layer / layer.name[0]).touch()
+    lower = f"ro,lowerdir={layers[0]}:{layers[1]}"
+    volume = volumes.ensure("v", options={"type": "overlay", "o": lower, "device": "overlay"})
+    try:
+        await VolumeMounts(volumes).mount(user_of(volume, "a"))
+        assert sorted(os.listdir(volume.mountpoint)) == ["a", "b"]
+    finally:
+        volumes.remove("v")
+
+
 async def test_hanging_nfs_mounts_do_not_block_the_thread_pool(volumes: Volumes) -> None:
     answer = threading.Event()
     options = {"type": "nfs", "device": ":/", "o": "addr=192.0.2.1"}
