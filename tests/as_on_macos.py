@@ -28,6 +28,8 @@ if __name__ == "__main__":
     for module in (fcntl, os, select, signal, socket, time):
         for name in filter(_LINUX_ONLY.fullmatch, dir(module)):
             delattr(module, name)
+    if hasattr(os, "process_cpu_count"):  # as `os` defines it where there is no affinity
+        os.process_cpu_count = os.cpu_count
     vars(ctypes)["CDLL"] = lambda *_, **__: None  # on macOS libc loads, but has other functions
     sys.addaudithook(_refuse_kernel_files)
     del sys.path[0]  # the test folders must not be importable as modules

@@ -2,6 +2,9 @@
 
 import asyncio
 import gc
+import os
+import sys
+from pathlib import Path
 
 import pytest
 import structlog
@@ -19,6 +22,7 @@ def pytest_configure() -> None:
     """
     asyncio.set_event_loop(None)
     raise_descriptor_limit()
+    os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # for `docker`
     # A traceback rendered by `rich` blocks the event loop long enough for leases to expire.
     plain = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*structlog.get_config()["processors"][:-1], plain])

@@ -9,12 +9,11 @@ UNSUPPORTED = "not on this system"
 """Begins the reason of a skip that no installation can avoid. Other skips fail a release."""
 
 _VENV = Path(__file__).parents[1] / ".venv"
-_DOCKER_PLUGINS = Path("/usr/libexec/docker/cli-plugins")
 
 
 def tool(name: str, installed_in: str = "tools") -> Path:
     """Return the path of a program, or skip the test if this machine does not have it."""
-    for directory in (_VENV / installed_in / "bin", _DOCKER_PLUGINS, None):
+    for directory in (_VENV / installed_in / "bin", None):
         if found := shutil.which(name, path=directory):
             return Path(found)
     pytest.skip(f"needs {name}: run scripts/install --tests")

@@ -30,10 +30,11 @@ class Build(msgspec.Struct):
     sha256: str
 
 
-class Program(msgspec.Struct):
-    """A program that is installed as `DIRECTORY/bin/NAME`.
+class Program(msgspec.Struct, omit_defaults=True):
+    """The program of the package `name`, which is installed into `DIRECTORY/bin`.
 
     Attributes:
+        command: the program's file name, if it differs from the package's.
         series: the versions that a refresh chooses from, such as `3.7.*`.
         builds: by conda's name of the platform.
     """
@@ -41,6 +42,7 @@ class Program(msgspec.Struct):
     name: str
     directory: str
     series: str
+    command: str = ""
     version: str = ""
     builds: dict[str, Build] = {}
 
@@ -66,7 +68,7 @@ def install(program: Program, prefix: Path, channel: str = CHANNEL) -> None:
     """Install the pinned build, unless it is installed already."""
     platform = str(Subdir.current())
     build = program.builds.get(platform)
-    target = prefix / program.directory / "bin" / program.name
+    target = prefix / program.directory / "bin" / (program.command or program.name)
     stamp = target.with_name(f".{program.name}.installed")
     wanted = build.sha256 if build else program.version
     if target.exists() and stamp.exists() and stamp.read_text() == wanted:
@@ -83,7 +85,7 @@ def install(program: Program, prefix: Path, channel: str = CHANNEL) -> None:
         archive = Path(scratch, build.file)
         download(f"{Channel(channel).base_url}{platform}/{build.file}", build.sha256, archive)
         extract(archive, Path(scratch, "unpacked"))
-        Path(scratch, "unpacked/bin", program.name).replace(target)
+        Path(scratch, "unpacked/bin", target.name).replace(target)
     stamp.write_text(wanted)
 
 

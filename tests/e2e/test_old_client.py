@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.cluster import Cluster, eventually
-from tests.e2e.docker_swarm import UNPACKED
-from tests.tools import UNSUPPORTED
+from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 
@@ -22,13 +21,8 @@ Docker = Callable[..., str]
 
 @pytest.fixture(scope="module")
 def client() -> Path:
-    """The CLI alone, unpacked from Debian's docker.io; nothing is installed or started."""
-    found = UNPACKED / "usr" / "bin" / "docker"
-    if not found.exists():
-        pytest.skip("needs Debian's docker.io: scripts/install --tests")
-    said = subprocess.run([found, "--version"], capture_output=True, text=True, check=True)
-    if "20.10." not in said.stdout:
-        pytest.skip(f"{UNSUPPORTED}: docker.io is not 20.10: {said.stdout}")
+    found = tool("docker", installed_in="old-docker/usr")
+    assert "20.10." in subprocess.check_output([found, "--version"], text=True)
     return found
 
 

@@ -1,4 +1,4 @@
-"""Unpacks packages of Debian 13 without installing them, on Debian or Ubuntu. Blocking.
+"""Unpacks packages of Debian without installing them, on Debian or Ubuntu. Blocking.
 
 apt checks their signatures. It uses its own directory, so the machine's lists are unchanged.
 """
@@ -21,14 +21,15 @@ def unpack_packages(
     packages: Sequence[str],
     target: Path,
     *,
+    release: str = RELEASE,
     architecture: str = "",
     with_dependencies: bool = False,
     is_optional: bool = False,
 ) -> list[str]:
     """Unpack packages into a directory, and return the names of their files.
 
-    The architecture is this machine's by default. An optional download gives up on a silent
-    mirror after a few seconds.
+    The default is Debian 13, for this machine's architecture. An optional download gives up on
+    a silent mirror after a few seconds.
 
     Raises:
         FailedPrecondition: the archive cannot be reached, or a signature or checksum is wrong.
@@ -46,7 +47,7 @@ def unpack_packages(
         work = Path(scratch).absolute()
         for name in ("lists/partial", "archives/partial", "empty"):
             (work / name).mkdir(parents=True)
-        source = f"deb [signed-by={KEYRING} target=Packages] {mirror} {RELEASE} main\n"
+        source = f"deb [signed-by={KEYRING} target=Packages] {mirror} {release} main\n"
         (work / "sources.list").write_text(source)
         patience = 'Retries "0"; http::Timeout "3";' if is_optional else 'Retries "3";'
         (work / "apt.conf").write_text(f"""

@@ -55,6 +55,7 @@ class _Handler(BaseHTTPRequestHandler):
         back = URL(asked["redirect_uri"]).with_query(code="a+b/c", state=asked["state"])
         self.send_response(302)
         self.send_header("Location", str(back))
+        self.send_header("Content-Length", "0")
         self.end_headers()
 
     def do_POST(self) -> None:

@@ -16,6 +16,7 @@ from agent.images.layers import LayerLimits
 from agent.images.settings import ImageSettings
 from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
+from shoal.common.linux import libc
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from tests.unit.agent.images.crafting import (
     config_of,
@@ -82,22 +83,17 @@ async def test_layers_mount_as_working_overlay(store: ImageStore, tmp_path: Path
     lower = ":".join(str(path) for path in await store.layers(loaded.image.id))
     merged = tmp_path / "merged"
     merged.mkdir()
-    await run("mount", "-t", "overlay", "overlay", "-o", f"ro,lowerdir={lower}", str(merged))
+    libc.mount("overlay", merged, libc.MS_RDONLY, "overlay", f"lowerdir={lower}")
     try:
         assert {path.name for path in (merged / "etc").iterdir()} == {"b", "c"}
     finally:
-        await run("umount", str(merged))
+        libc.detach_mount(merged)
 
 
 async def test_repeated_layer_is_one_lower_directory(store: ImageStore) -> None:
     [loaded] = await store.load(pieces(docker_archive(BASE, TOP, BASE)))
     names = [path.name for path in await store.layers(loaded.image.id)]
     assert names == [sha(BASE)[7:], sha(TOP)[7:]]
-
-
-async def run(*command: str) -> None:
-    child = await asyncio.create_subprocess_exec(*command)
-    assert await child.wait() == 0
 
 
 @pytest.mark.parametrize("compress", [False, True])
