@@ -43,9 +43,9 @@ _FLAGS = {
 _SERVER = re.compile(r"(?:(?P<share>//)(?:[^/@]*@)?)?(?P<host>\[[^\]]+\]|[^:/]+)(?=[:/])")
 _UNSAFE = re.compile(r"[\s\\#]")
 _MOUNT_SECONDS = MOUNT_SECONDS - 10
+"""Mount timeout: enough for a server to spin up its disks, but below the caller's."""
 _WITH_MOUNT_CALL = ("env", "LIBMOUNT_FORCE_MOUNT2=always")
 """Since version 2.39, mount(8) would use fsconfig(2), which limits a value to 255 bytes."""
-"""Mount timeout: enough for a server to spin up its disks, but below the caller's."""
 
 Resolve = Callable[[str], str]
 """Returns the address of a host name."""
