@@ -27,12 +27,17 @@ class AdmitRequest(_message.Message):
     STATE_FORMAT_FIELD_NUMBER: _builtins.int
     ETCD_VERSION_FIELD_NUMBER: _builtins.int
     OLDEST_VERSION_FIELD_NUMBER: _builtins.int
+    OWN_VERSION_FIELD_NUMBER: _builtins.int
     peer_url: _builtins.str
     version: _builtins.str
-    """The caller's version of Shoal, and the newest format that it has. 0.1 sends none of them."""
+    """The caller's version of Shoal as managers before 0.5 are told it (`compatible_version`), and
+    the newest format that it has. 0.1 sends none of them.
+    """
     state_format: _builtins.int
     oldest_version: _builtins.str
     """The oldest version that the caller works with. Sent since 0.4."""
+    own_version: _builtins.str
+    """The caller's version of Shoal. Sent since 0.5."""
     @_builtins.property
     def etcd_version(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
@@ -43,10 +48,11 @@ class AdmitRequest(_message.Message):
         state_format: _builtins.int = ...,
         etcd_version: _abc.Iterable[_builtins.int] | None = ...,
         oldest_version: _builtins.str = ...,
+        own_version: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["etcd_version", b"etcd_version", "oldest_version", b"oldest_version", "peer_url", b"peer_url", "state_format", b"state_format", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["etcd_version", b"etcd_version", "oldest_version", b"oldest_version", "own_version", b"own_version", "peer_url", b"peer_url", "state_format", b"state_format", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

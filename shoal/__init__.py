@@ -2,7 +2,7 @@
 
 import sys
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 if sys.platform == "win32":
     sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")

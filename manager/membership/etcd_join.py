@@ -16,20 +16,31 @@ from manager.membership.etcd_flags import Peer
 from manager.membership.etcd_member import AddedLearner, EtcdMember, MemberAPI, manager_info
 from manager.membership.secret_files import ManagerFiles
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc
-from shoal import __version__
 from shoal.common.cluster.rpc import channel, unary
 from shoal.common.host.config import HostConfig
-from shoal.common.host.release_files import newest_format
+from shoal.common.host.release_files import THIS_RELEASE, newest_format
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity
 from shoal.model.errors import ClusterError, NotFound, Unavailable
-from shoal.model.releases import OLDEST_VERSION
+from shoal.model.releases import Format, Release, compatible_version
 
 _log = structlog.get_logger(__name__)
 
 T = TypeVar("T")
 CALL_SECONDS = 10.0
 STANDING_SECONDS = 5.0
+
+
+def admit_request(peer_url: str, release: Release, newest: Format) -> members_pb2.AdmitRequest:
+    """Describe a joining manager to the managers of any version."""
+    return members_pb2.AdmitRequest(
+        peer_url=peer_url,
+        version=compatible_version(release),
+        own_version=release.version,
+        oldest_version=release.oldest,
+        state_format=newest.state,
+        etcd_version=newest.etcd,
+    )
 
 
 class RemoteMemberAPI:
@@ -49,13 +60,7 @@ class RemoteMemberAPI:
 
     async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
         newest = await asyncio.to_thread(newest_format, self._config)
-        request = members_pb2.AdmitRequest(
-            peer_url=peer_url,
-            version=__version__,
-            oldest_version=OLDEST_VERSION,
-            state_format=newest.state,
-            etcd_version=newest.etcd,
-        )
+        request = admit_request(peer_url, THIS_RELEASE, newest)
 
         async def ask(address: str) -> members_pb2.AdmitResponse:
             async with channel(address, self._identity) as to:

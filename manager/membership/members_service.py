@@ -212,7 +212,8 @@ class MembersService(members_pb2_grpc.MembersServicer):
             return ""  # the first version can read any store whose format was never raised
         stored = Format(risen.state, find_version((await self._kv.status()).version)[:2])
         newest = Format(request.state_format, tuple(request.etcd_version))
-        joining = Release(request.version or FIRST_VERSION, request.oldest_version)
+        version = request.own_version or request.version or FIRST_VERSION
+        joining = Release(version, request.oldest_version)
         return admission_refusal(THIS_RELEASE, stored, joining, newest)
 
     async def _caller(self, context: Any) -> NodeID:

@@ -107,7 +107,7 @@ def _oldest_series(release: Release) -> tuple[int, int]:
     if release.oldest:
         return series(release.oldest)
     major, minor = series(release.version)
-    if (major, minor) <= (0, 3):  # these declare nothing
+    if (major, minor) <= (0, 4):  # 0.4 declares this, and the others declare nothing
         return series(FIRST_VERSION)
     return major, max(minor - 1, 0)
 
@@ -127,18 +127,35 @@ def accepts_only_neighbors(version: str) -> bool:
     return re.match(r"0\.[23]\b", version) is not None
 
 
-def downgrade_step(present: str, wanted: str) -> str:
-    """Return the version that `wanted` needs a host to run first, or "" if there is none."""
+def compatible_version(release: Release) -> str:
+    """Return a release's version as 0.2 and 0.3 are told it. They read only the first numbers.
+
+    Their fixed rule then accepts the release exactly if it works with them.
+
+    >>> compatible_version(Release("0.5.0", oldest="0.1.0"))
+    '0.3-compatible 0.5.0'
+    >>> compatible_version(Release("0.9.0", oldest="0.4.0"))
+    '0.9.0'
+    """
+    major, minor = max(_oldest_series(release), (0, 2))
+    if (major, minor) > (0, 3) or series(release.version) <= (major, minor + 1):
+        return release.version
+    return f"{major}.{minor + 1}-compatible {release.version}"
+
+
+def downgrade_steps(present: str, wanted: str) -> list[str]:
+    """Return the versions that a host must run, in this order, before `wanted` starts there."""
     major, minor = series(wanted)
-    if accepts_only_neighbors(wanted) and series(present) > (major, minor + 1):
-        return f"{major}.{minor + 1}.0"
-    return ""
+    if not accepts_only_neighbors(wanted) or series(present) <= (major, minor + 1):
+        return []
+    step = f"{major}.{minor + 1}.0"
+    return [*downgrade_steps(present, step), step]
 
 
 def check_step(present: Release, wanted: Release) -> None:
     """Raise FailedPrecondition unless a host may switch between these releases."""
-    if step := downgrade_step(present.version, wanted.version):
-        advice = f"it would refuse to start, so downgrade all nodes to {step} first"
+    if steps := " and then to ".join(downgrade_steps(present.version, wanted.version)):
+        advice = f"it would refuse to start, so downgrade all nodes to {steps} first"
     elif work_together(present, wanted):
         return
     elif series(wanted.version) < series(present.version):

@@ -1,14 +1,12 @@
-"""A manager of 0.2.0 or 0.3.0 accepts the documents that today's `shoal deploy` sends."""
+"""A manager of 0.2.0 or later accepts the documents that today's `shoal deploy` sends."""
 
 import json
 from pathlib import Path
 
-import pytest
-
 from shoal.cli.apps.domain_flag import with_domains
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from tests.project_files import project_of
-from tests.upgrade.versions import Version
+from tests.upgrade.versions import Version, since_second
 
 _COMPOSE = """
     services:
@@ -17,7 +15,7 @@ _COMPOSE = """
     """
 
 
-@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
+@since_second
 def test_domain_key_and_flag_work_with_an_older_manager(
     release: Version, tmp_path: Path
 ) -> None:

@@ -2,9 +2,7 @@
 
 import subprocess
 
-import pytest
-
-from tests.upgrade.versions import TODAY
+from tests.upgrade.versions import TODAY, since_second
 
 _CHECK_WITH_OTHER_PYTHON = """
 import sys
@@ -15,7 +13,7 @@ print(import_error((*programs.shared, programs.agent, programs.manager)))
 """
 
 
-@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
+@since_second
 def test_supervisor_of_a_release_accepts_this_version(release, tmp_path):
     command = [release.python, "-c", _CHECK_WITH_OTHER_PYTHON, TODAY.python]
     assert subprocess.check_output(command, cwd=tmp_path, text=True).strip() == ""

@@ -74,6 +74,15 @@ SINCE_THIRD = (
 )
 """The same for version 0.3.0, with what it keeps on a user's machine."""
 
+SINCE_FOURTH = (
+    "agent.floating_ip.state:State",
+    "manager.backup.apps.definition:AppDefinition",
+    "manager.git.credentials:Credentials",
+    "shoal.cli.apps.last_cluster:_Folders",
+    "shoal.model.ingress.floating_ip:FloatingPlan",
+)
+"""The same for version 0.4.0, with what it writes into backups and into its own configs."""
+
 FORMER_MODULES = {
     "agent.build.builder.cache_mounts": "agent.building.cache_mounts",
     "agent.disk.state_files": "agent.state_files",
@@ -107,8 +116,8 @@ STORE = "shoal/"
 def kinds() -> Mapping[str, Any]:
     """Return every stored type by name."""
     found = {f"{STORE}{table}": kind for table, kind in _PARTS.items()}
-    added = {"0.1.0": (), "0.2.0": SINCE_SECOND}
-    files = FILES + added.get(shoal.__version__, SINCE_SECOND + SINCE_THIRD)
+    added = {"0.1.0": (), "0.2.0": SINCE_SECOND, "0.3.0": SINCE_SECOND + SINCE_THIRD}
+    files = FILES + added.get(shoal.__version__, SINCE_SECOND + SINCE_THIRD + SINCE_FOURTH)
     return found | {name: _struct(name) for name in files}
 
 

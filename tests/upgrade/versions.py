@@ -26,7 +26,9 @@ SECOND = "1d9d592f"
 """Version 0.2.0, which adds keys to that format."""
 THIRD = "3bf87d54"
 """Version 0.3.0, which adds more keys, and the mesh."""
-RELEASES = {FIRST: "0.1.0", SECOND: "0.2.0", THIRD: "0.3.0"}
+FOURTH = "5c4973fe"
+"""Version 0.4.0, which adds git sources, the floating IP and DNS records."""
+RELEASES = {FIRST: "0.1.0", SECOND: "0.2.0", THIRD: "0.3.0", FOURTH: "0.4.0"}
 """The released commits, with their versions."""
 
 _CACHE = ROOT / "build" / "releases"
@@ -83,10 +85,20 @@ def third(tmp_path_factory: pytest.TempPathFactory) -> Version:
     return _cached(THIRD, tmp_path_factory)
 
 
-_OLDER = [pytest.param(name, marks=pytest.mark.release) for name in ("first", "second")]
+@pytest.fixture(scope="session")
+def fourth(tmp_path_factory: pytest.TempPathFactory) -> Version:
+    return _cached(FOURTH, tmp_path_factory)
 
 
-@pytest.fixture(params=[*_OLDER, "third"], ids=list(RELEASES))
+_FIXTURES = [
+    *(pytest.param(name, marks=pytest.mark.release) for name in ("first", "second", "third")),
+    "fourth",
+]
+since_second = pytest.mark.parametrize("release", _FIXTURES[1:], indirect=True)
+"""Leaves 0.1 out of a test's `release`."""
+
+
+@pytest.fixture(params=_FIXTURES, ids=list(RELEASES))
 def release(request: pytest.FixtureRequest) -> Version:
     """The last release; in the release tier, each one."""
     version: Version = request.getfixturevalue(request.param)

@@ -6,7 +6,13 @@ from collections.abc import Container, Iterable, Sequence
 from msgspec import Struct
 
 from shoal.model.errors import FailedPrecondition
-from shoal.model.releases import Release, accepts_only_neighbors, check_step, downgrade_step
+from shoal.model.releases import (
+    Release,
+    accepts_only_neighbors,
+    check_step,
+    compatible_version,
+    downgrade_steps,
+)
 
 
 class ClusterNode(Struct, frozen=True, kw_only=True):
@@ -58,15 +64,16 @@ def check_no_downgrade(present: str, wanted: str) -> None:
 
 def check_command(present: str, wanted: Release) -> tuple[str, ...]:
     """Return the command that asks a host's installed version about another one."""
-    can_tell = wanted.oldest and not accepts_only_neighbors(present)
-    flags = (f"--oldest={wanted.oldest}",) if can_tell else ()
+    if accepts_only_neighbors(present):
+        return "shoal", "upgrade", "check", compatible_version(wanted)
+    flags = (f"--oldest={wanted.oldest}",) if wanted.oldest else ()
     return "shoal", "upgrade", "check", wanted.version, *flags
 
 
 def check_refusal(present: str, wanted: Release, refusal: str) -> None:
     """Raise a host's refusal, unless it only assumed that the versions are too far apart.
 
-    0.2 and 0.3 cannot be told how far back a release reaches. `preinst` has the same rule.
+    0.2 and 0.3 apply their fixed rule to the other nodes too. `preinst` has the same exception.
     """
     if not (wanted.oldest and accepts_only_neighbors(present) and "is too far from" in refusal):
         raise FailedPrecondition(refusal)
@@ -77,9 +84,9 @@ def downgrade_notes(present: Iterable[str], wanted: str) -> list[str]:
     """Describe the way back to those of the hosts' versions that have no direct one."""
     return [
         f"Shoal {version} does not start after {wanted}: to return to it, you would have to"
-        f" downgrade to {step} first."
+        f" downgrade to {' and then to '.join(steps)} first."
         for version in sorted(filter(accepts_only_neighbors, present))
-        if (step := downgrade_step(wanted, version))
+        if (steps := downgrade_steps(wanted, version))
     ]
 
 

@@ -21,7 +21,7 @@ def manager(name: str, version: str = "0.2.0", newest: Format | None = NEW) -> N
     return NodeRelease(id=name, hostname=name, is_manager=True, version=version, member=member)
 
 
-@pytest.mark.parametrize("earlier", ["0.1.0", "0.2.0", "0.3.0"])
+@pytest.mark.parametrize("earlier", ["0.1.0", "0.2.0", "0.3.0", "0.4.0"])
 def test_this_version_works_with_every_earlier_release(earlier: str) -> None:
     assert releases.admission_refusal(THIS_RELEASE, OLD, Release(earlier), NEW) == ""
     releases.check_step(Release(earlier), THIS_RELEASE)
@@ -42,10 +42,23 @@ def test_later_release_decides_whether_it_works_with_this_one(version: str) -> N
         releases.check_step(THIS_RELEASE, Release(version, oldest="0.8.0"))
 
 
-@pytest.mark.parametrize("wanted", ["0.2", "0.2.0"])
-def test_downgrade_to_0_2_names_the_step_through_0_3(wanted: str) -> None:
-    with pytest.raises(FailedPrecondition, match=r"downgrade all nodes to 0\.3\.0 first"):
+@pytest.mark.parametrize(
+    ("wanted", "steps"),
+    [
+        ("0.2", "0.4.0 and then to 0.3.0"),
+        ("0.2.0", "0.4.0 and then to 0.3.0"),
+        ("0.3.1", "0.4.0"),
+    ],
+)
+def test_downgrade_to_0_2_or_0_3_names_each_step(wanted: str, steps: str) -> None:
+    with pytest.raises(FailedPrecondition, match=f"downgrade all nodes to {steps} first"):
         releases.check_step(THIS_RELEASE, Release(wanted))
+
+
+@pytest.mark.parametrize("peer", ["0.1.0", "0.2.0", "0.3.0", THIS_RELEASE.version])
+def test_downgrade_to_0_4_is_allowed_beside_every_release(peer: str) -> None:
+    releases.check_step(THIS_RELEASE, Release("0.4.0"))
+    releases.check_peer(THIS_RELEASE, Release("0.4.0"), "m1", peer)
 
 
 @pytest.mark.parametrize("other", ["0.9.0", "0.9.7", "0.10.0", "0.8.3", "0.10.0~rc1"])
