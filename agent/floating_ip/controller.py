@@ -12,12 +12,12 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.engine.controller import EngineControllers
-from agent.floating_ip import election
 from agent.floating_ip.keeper import TICK_SECONDS, Keeper
+from agent.floating_ip.program import prepare_container
 from agent.floating_ip.state import FloatingHost, State
 from agent.images.new_image import ImageMaker
 from agent.ingress.controller import prioritize
-from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
+from agent.ingress.host_mounts import empty_image
 from agent.ingress.proxies import Proxies
 from agent.runtime.task_controller import ContainerState, Controller, RuntimeFailure
 from agent.task_delays import report_delay
@@ -43,12 +43,6 @@ from shoal.model.states import TaskState
 HANDOVER_SECONDS = 4.0
 """More than another node needs to take the address."""
 _REQUEST_SECONDS = 2.0
-_PROGRAM = "/keepalived"
-_FLAGS = (
-    *("--vrrp", "--dont-fork", "--dont-respawn", "--log-console", "--no-syslog"),
-    f"--use-file={election.DIRECTORY}/{election.CONFIG_FILE}",
-    *("--pid=/run/keepalived.pid", "--vrrp_pid=/run/vrrp.pid"),
-)
 
 
 async def await_handover(host: FloatingHost) -> None:
@@ -121,16 +115,10 @@ class KeepalivedController:
             raise RuntimeFailure(
                 f"this host has no keepalived: run `{INSTALL_COMMAND}` there", retryable=True
             )
-        self._host.directory.mkdir(exist_ok=True)
-        spec = self._task.container
-        mounts = (
-            *spec.mounts,
-            read_only_bind(program, _PROGRAM),
-            read_only_bind(self._host.directory, election.DIRECTORY),
-            *await asyncio.to_thread(library_mounts),
+        spec = await asyncio.to_thread(
+            prepare_container, self._task.container, program, self._host.directory
         )
-        image = await empty_image(self._parts.images, FLOATING_SERVICE)
-        spec = replace(spec, image=image, command=(_PROGRAM,), args=_FLAGS, mounts=mounts)
+        spec = replace(spec, image=await empty_image(self._parts.images, FLOATING_SERVICE))
         await self._parts.controllers.make(replace(self._task, container=spec)).create()
 
     async def start(self) -> None:

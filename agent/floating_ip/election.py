@@ -12,6 +12,8 @@ from shoal.model.ingress.floating_ip import Candidate, FloatingPlan, Role
 
 DIRECTORY = "/etc/keepalived"
 CONFIG_FILE, PRIORITY_FILE = "keepalived.conf", "priority"
+TRACKED = "tracked"
+"""The subdirectory in which keepalived watches the priority file."""
 ADVERT_SECONDS, MISSED_ADVERTS = 0.25, 6
 """Many short intervals, so that a lossy link does not move the address."""
 
@@ -65,7 +67,7 @@ global_defs {{
     max_auto_priority -1
 }}
 track_file agent {{
-    file {DIRECTORY}/{PRIORITY_FILE}
+    file {DIRECTORY}/{TRACKED}/{PRIORITY_FILE}
     weight 1
 }}
 vrrp_instance floating_ip {{

@@ -7,7 +7,6 @@ import os
 import signal
 import socket
 from collections.abc import Callable, Iterator
-from pathlib import Path
 
 import aiohttp
 import structlog
@@ -15,6 +14,7 @@ from msgspec.structs import replace
 
 from agent.floating_ip import election, handover
 from agent.floating_ip.lan import has_carrier, lan_of, lans, who_has
+from agent.floating_ip.program import has_started
 from agent.floating_ip.state import FloatingHost, State
 from agent.ingress.loopback import traefik_session
 from agent.ingress.traefik_config import VERSION_PATH
@@ -81,7 +81,7 @@ class Keeper:
         text = election.configuration(
             plan, own, lan=lan.interface, vrrp=links[own.vrrp_address]
         )
-        self._needs_reload |= self._host.write(election.CONFIG_FILE, text)
+        self._needs_reload |= self._host.files.configure(text)
         self._configured = plan.candidates
 
     def note_start(self) -> None:
@@ -113,7 +113,7 @@ class Keeper:
         if (plan := self._plan()) is not None and plan.address == before.plan.address:
             self.state = replace(before, plan=plan)
         await self.configure()
-        if self._needs_reload and pid and _has_started(pid):
+        if self._needs_reload and pid and has_started(pid):
             os.kill(pid, signal.SIGHUP)
             self._needs_reload = False
         was_calm = self._heard_priority > election.UNFIT_HOLDER
@@ -138,7 +138,7 @@ class Keeper:
         state = self.state
         seconds = monotonic() - state.role_since
         value = election.priority(state.plan, state.role, is_fit=is_fit, seconds=seconds)
-        self._host.write(election.PRIORITY_FILE, election.priority_file(value))
+        self._host.files.set_priority(value)
 
     async def _role(self) -> tuple[Role, str]:
         """Return the role, and the reason for waiting.
@@ -202,11 +202,6 @@ class Keeper:
             await asyncio.sleep(_WATCH_SECONDS)
             pid = self._traefik()
             self._hung_traefik = 0 if not pid or await _responds(pid) else pid
-
-
-def _has_started(keepalived: int) -> bool:
-    """Whether it has its VRRP process; until then, it ignores a request to reload."""
-    return Path(f"/proc/{keepalived}/root/run/vrrp.pid").exists()
 
 
 async def _responds(traefik: int) -> bool:

@@ -1,6 +1,7 @@
 """The files of this host's keepalived. They outlive the agent, but not a reboot. Blocking."""
 
 import contextlib
+import os
 from pathlib import Path
 
 import msgspec
@@ -37,22 +38,11 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     note: str = ""
 
 
-class FloatingHost:
-    """This host's side of the floating IP, for at most one keepalived at a time."""
+class KeepalivedFiles:
+    """The directory that one keepalived has mounted."""
 
-    def __init__(self, run: Path, prefix: str) -> None:
-        self.directory = files_directory(run)
-        self.names = KernelNames(prefix)
-        self._ended = "", 0.0
-
-    def load(self) -> State | None:
-        try:
-            return msgspec.json.decode((self.directory / STATE_FILE).read_bytes(), type=State)
-        except FileNotFoundError:
-            return None
-
-    def save(self, state: State) -> None:
-        self.write(STATE_FILE, msgspec.json.encode(state).decode())
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
 
     def write(self, name: str, content: str) -> bool:
         """Replace a file; return whether it has changed."""
@@ -64,6 +54,46 @@ class FloatingHost:
         replace_file(file, content.encode(), 0o644, sync="none")
         return True
 
+    def configure(self, text: str) -> bool:
+        """Replace the configuration; return whether it has changed."""
+        return self.write(election.CONFIG_FILE, text)
+
+    def set_priority(self, value: int) -> None:
+        """Write the file that a keepalived of Shoal 0.4 watches, and link it into `TRACKED`.
+
+        The container can write there, so nothing in that directory is opened.
+        """
+        self.write(election.PRIORITY_FILE, election.priority_file(value))
+        file = self.directory / election.PRIORITY_FILE
+        tracked = self.directory / election.TRACKED / file.name
+        with contextlib.suppress(FileNotFoundError):
+            if os.path.samestat(file.stat(), tracked.lstat()):
+                return
+        tracked.parent.mkdir(exist_ok=True)
+        link = file.with_suffix(".link")
+        link.unlink(missing_ok=True)
+        link.hardlink_to(file)
+        link.replace(tracked)
+
+
+class FloatingHost:
+    """This host's side of the floating IP, for at most one keepalived at a time."""
+
+    def __init__(self, run: Path, prefix: str) -> None:
+        self.directory = files_directory(run)
+        self.files = KeepalivedFiles(self.directory)
+        self.names = KernelNames(prefix)
+        self._ended = "", 0.0
+
+    def load(self) -> State | None:
+        try:
+            return msgspec.json.decode((self.directory / STATE_FILE).read_bytes(), type=State)
+        except FileNotFoundError:
+            return None
+
+    def save(self, state: State) -> None:
+        self.files.write(STATE_FILE, msgspec.json.encode(state).decode())
+
     def has_just_run(self, address: str) -> bool:
         """Whether a keepalived for the address runs on this host, or did a moment ago."""
         if (state := self.load()) is not None:
@@ -73,7 +103,7 @@ class FloatingHost:
     def withdraw(self) -> None:
         """Take a running keepalived out of the election, until a `Keeper` follows it again."""
         if (state := self.load()) is not None:
-            self.write(election.PRIORITY_FILE, election.priority_file(0))
+            self.files.set_priority(0)
             self.save(replace(state, role=Role.WAITING))
 
     def clean_up(self) -> None:

@@ -55,6 +55,16 @@ async def archive_of(files: Mapping[str, bytes]) -> AsyncIterator[bytes]:
     yield packed.getvalue()
 
 
+def plain_request(spec: ContainerSpec, name: str) -> ContainerCreate:
+    """Return a test container without a network and without logs."""
+    task = AssignedTask(
+        id=TaskID(""), service_id=ServiceID(""), service_name="", name=name, container=spec
+    )
+    request = container_of(task)
+    host = replace(request.host_config, network_mode="none", log_config=LogConfig(type="none"))
+    return replace(request, labels=LABELS, host_config=host)
+
+
 def container_request(
     image: str, name: str, gateway: str, features: Collection[steps.Step]
 ) -> ContainerCreate:
@@ -72,17 +82,13 @@ def container_request(
         args=(f"{name}.",) if steps.NETWORK in features else (),
         mounts=(*spec.mounts, *library_mounts(python, f"{prefix}/lib", "/etc/ld.so.cache")),
     )
-    task = AssignedTask(
-        id=TaskID(""), service_id=ServiceID(""), service_name="", name=name, container=spec
-    )
-    request = container_of(task)
+    request = plain_request(spec, name)
     ports = {f"{_PORT}/tcp": (PortBinding(host_ip=gateway),)} if steps.PORT in features else {}
     host = replace(
         request.host_config,
         network_mode=name if steps.NETWORK in features else "none",
         port_bindings=ports,
         memory=MEMORY_BYTES if steps.MEMORY in features else 0,
-        log_config=LogConfig(type="none"),
     )
     exposed: dict[str, dict[str, object]] = {port: {} for port in ports}
-    return replace(request, labels=LABELS, exposed_ports=exposed, host_config=host)
+    return replace(request, exposed_ports=exposed, host_config=host)

@@ -7,12 +7,12 @@ from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
 from manager.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload
 from shoal.model.changes import Event
-from shoal.model.container import Mount
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import (
     ADDRESS_LABEL,
     FLOATING_SERVICE,
+    KEEPALIVED_OPTIONS,
     LAN_LABEL,
     PLAN_ID,
     Candidate,
@@ -26,10 +26,8 @@ from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.network import HOST
 from shoal.model.spec.service import Global, ServiceMode, ServiceSpec
 from shoal.model.spec.task import (
-    ContainerSpec,
     NetworkAttachmentConfig,
     Placement,
-    Privileges,
     RestartPolicy,
     TaskSpec,
 )
@@ -43,14 +41,10 @@ def keepalived_spec(address: str) -> ServiceSpec:
         name=FLOATING_SERVICE,
         mode=ServiceMode(global_=Global()),
         task_template=TaskSpec(
-            container_spec=ContainerSpec(
+            container_spec=replace(
+                KEEPALIVED_OPTIONS,
                 image=f"localhost/{FLOATING_SERVICE}:empty",
                 labels={ADDRESS_LABEL: address},
-                read_only=True,
-                mounts=(Mount(type="tmpfs", target="/run"),),
-                capability_drop=("ALL",),
-                capability_add=("CAP_NET_ADMIN", "CAP_NET_RAW"),
-                privileges=Privileges(no_new_privileges=True),
             ),
             networks=(NetworkAttachmentConfig(target=HOST),),
             placement=Placement(constraints=(f"node.labels.{ADDRESS_LABEL}=={address}",)),

@@ -6,11 +6,12 @@ from ipaddress import IPv6Address, ip_address
 
 import msgspec
 
+from shoal.model.container import Mount
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.objects import KeyedObject
 from shoal.model.public_addresses import is_private
-from shoal.model.spec.task import ContainerSpec
+from shoal.model.spec.task import ContainerSpec, Privileges
 
 FLOATING_SERVICE = "shoal-floating-ip"
 ADDRESS_LABEL = "io.shoal.floating-ip"
@@ -24,6 +25,13 @@ REMOVE_COMMAND = "shoal ingress on --floating-ip ''"
 RESTORED = "paused after a restore until `shoal ingress on`"
 SETTLE_SECONDS = 10.0
 """How long no holder, or two of them, are part of a move rather than a problem."""
+KEEPALIVED_OPTIONS = ContainerSpec(
+    read_only=True,
+    mounts=(Mount(type="tmpfs", target="/run"),),
+    capability_drop=("ALL",),
+    capability_add=("CAP_NET_ADMIN", "CAP_NET_RAW"),
+    privileges=Privileges(no_new_privileges=True),
+)
 
 
 class FloatingIP(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -7,12 +7,11 @@ import pytest
 
 from agent.floating_ip.election import (
     DIRECTORY,
-    PRIORITY_FILE,
     configuration,
     priority,
-    priority_file,
     router_id,
 )
+from agent.floating_ip.state import KeepalivedFiles
 from shoal.model.ingress.floating_ip import Candidate, FloatingPlan, Role
 from tests.tools import tool
 
@@ -72,7 +71,7 @@ def test_keepalived_accepts_the_file(tmp_path: Path, count: int) -> None:
     wanted = plan(0, count)
     text = configuration(wanted, wanted.candidates[0], lan="enx001122334455", vrrp="shoal-mesh")
     (file := tmp_path / "conf").write_text(text.replace(DIRECTORY, str(tmp_path)))
-    (tmp_path / PRIORITY_FILE).write_text(priority_file(100))
+    KeepalivedFiles(tmp_path).set_priority(100)
     done = subprocess.run(
         [tool("keepalived"), "--config-test", "-f", file], capture_output=True, text=True
     )
