@@ -6,7 +6,7 @@ leadership is lost, and its errors drop `Retry-After`. Its JOSE library signs th
 
 import hashlib
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 from email.utils import parsedate_to_datetime
 from typing import Annotated, TypeVar
@@ -185,10 +185,14 @@ class AcmeClient:
         payload = {"identifiers": [{"type": "dns", "value": name}]}
         directory = await self.directory()
         if directory.renewal_info and replaced_chain and (old := ari_id(replaced_chain)):
-            # Refused if an earlier order already replaced it, or it belongs to another account.
-            with suppress(Refused):
+            try:
                 replacing = {**payload, "replaces": old}
                 return (await self._post(directory.new_order, replacing)).created()
+            except (Refused, Unavailable) as error:
+                # An earlier order has replaced it, or it belongs to another account. Pebble
+                # responds with status 500 if it does not find the certificate.
+                if isinstance(error, Busy) and error.until > self._clock.now():
+                    raise
         return (await self._post(directory.new_order, payload)).created()
 
     async def renewal_window(self, chain: str) -> Window | None:

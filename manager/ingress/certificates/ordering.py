@@ -188,7 +188,8 @@ class OrderAttempt:
         old = self._records.memory.find(certificate_id(Source.ACME, [self._name]))
         chain = ""
         if isinstance(old, Certificate) and old.directory == self._order.directory:
-            chain = old.chain
+            # An authority may answer every order that names the old one with a request to wait.
+            chain = "" if self._order.failures % 2 else old.chain
         await self._save(url=await client.place_order(self._name, chain))
 
     async def _authorize(self, client: AcmeClient, url: str) -> None:
