@@ -36,10 +36,12 @@ class MemoryZone:
             if not self.is_atomic or edit is edits[0]:
                 self.before_edit(edit)
             self.edits.append(edit)
-            self.sets[edit.name, edit.kind] = RecordSet(
-                edit.name, edit.kind, edit.new, self.ttl
-            )
-            if not edit.new:
+            new = edit.new
+            if edit.kind == "TXT":  # single values, as at most providers
+                kept = self.values(edit.name, "TXT").difference(edit.removed)
+                new = tuple(sorted(kept.union(edit.added)))
+            self.sets[edit.name, edit.kind] = RecordSet(edit.name, edit.kind, new, self.ttl)
+            if not new:
                 del self.sets[edit.name, edit.kind]
             if not self.is_atomic or edit is edits[-1]:
                 self.after_edit()
@@ -78,8 +80,8 @@ class MemoryProvider(DnsOutside):
         await asyncio.sleep(self.seconds)
         try:
             match job:
-                case Sync(wish):
-                    return zone_jobs.sync(self.zone, wish)
+                case Sync(wish, suspects):
+                    return zone_jobs.sync(self.zone, wish, suspects)
                 case Preview(wish):
                     return zone_jobs.preview(self.zone, wish)
                 case Poll():
@@ -88,7 +90,7 @@ class MemoryProvider(DnsOutside):
                     self.zone.read()
                     return Outcome()
         except ProviderFailed as error:
-            return Outcome(error=str(error))
+            return zone_jobs.failed(error)
 
     @override
     async def look_up(self, url: str) -> Lookup:

@@ -30,6 +30,7 @@ from agent.images.registry.errors import RegistryError, unreachable
 from shoal import __version__
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.outbound import http_client
+from shoal.common.outbound.retry_after import retry_after_seconds
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth
 
@@ -332,7 +333,7 @@ class Connection:
             response = await self._send(endpoint, method, url, options)
             if response.status not in _RATE_LIMITED:
                 return response
-            wait = http_client.retry_after(response)
+            wait = retry_after_seconds(response.headers)
             if wait is None and response.status == HTTPStatus.TOO_MANY_REQUESTS:
                 wait = next(defaults, None)
             if wait is None or total_wait + wait > MAX_WAIT:
@@ -415,7 +416,7 @@ async def _error_of(response: aiohttp.ClientResponse, *, password_sent: bool) ->
     return RegistryError(
         response.status,
         body,
-        retry_after=http_client.retry_after(response),
+        retry_after=retry_after_seconds(response.headers),
         is_login_wrong=password_sent and response.status == HTTPStatus.UNAUTHORIZED,
     )
 

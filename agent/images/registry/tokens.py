@@ -13,7 +13,8 @@ import msgspec
 from yarl import URL
 
 from agent.images.registry.errors import RegistryError
-from shoal.common.outbound.http_client import read_small_body, retry_after
+from shoal.common.outbound.http_client import read_small_body
+from shoal.common.outbound.retry_after import retry_after_seconds
 from shoal.model.formats.registry_auth import RegistryAuth
 
 _PARAMETER = re.compile(r'\b(\w+)\s*=\s*(?:"((?:[^"\\]|\\.)*)"|([^\s,]+))')
@@ -93,7 +94,7 @@ async def _request_token(
         raise RegistryError(
             response.status,
             body,
-            retry_after=retry_after(response),
+            retry_after=retry_after_seconds(response.headers),
             is_login_wrong=is_wrong,
             is_from_token_service=True,
         )

@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.controller_runner import Context
-from manager.ingress.dns import addresses
+from manager.ingress.dns import addresses, pauses
 from manager.ingress.dns.outside import DnsOutside, access_of
 from manager.ingress.dns.status import wish_for
 from manager.ingress.dns.zone_edits import Wish
@@ -36,9 +36,7 @@ from shoal.model.objects import KeyedObject
 
 _log = structlog.get_logger(__name__)
 
-SYNC_SECONDS = 600.0
 LOOKUP_SECONDS = 60.0
-_RETRY_SECONDS = (2.0, 5.0, 15.0, 30.0, 60.0)
 _FIRST_LOOKUP_SECONDS = 2.0
 _TICK_SECONDS = 5.0
 _CHECK_SECONDS, _RECHECK_SECONDS = 20.0, 5.0
@@ -46,13 +44,25 @@ _CHECKS_AT_ONCE = 50
 _TRIES = 5
 
 
-class _Attempt(Struct, frozen=True):
-    """The last call for a zone, and when the next one is due if nothing changes."""
+class _Attempt(Struct, frozen=True, kw_only=True):
+    """The last call for a zone. Times are those of `monotonic`.
+
+    Attributes:
+        due: when the next call is due if nothing changes.
+        not_before: the end of the provider's `Retry-After`, which a failover must await too.
+        failures, failing_since: the calls in a row that a retry may fix, and their start.
+        refused: the parts that the provider refused in the last call that reached them.
+        has_errors: it failed, or found a conflict.
+    """
 
     wish: Wish
     settings_at: datetime
-    due: float
-    failures: int
+    due: float = 0.0
+    not_before: float = 0.0
+    failures: int = 0
+    failing_since: float = 0.0
+    refused: tuple[str, ...] = ()
+    has_errors: bool = False
 
 
 class DnsRecords:
@@ -94,7 +104,7 @@ class DnsRecords:
                 self._start_sync(zone)
         self._start_checks()
         self._start_lookups()
-        times = [attempt.due for attempt in self._attempts.values()]
+        times = [at for last in self._attempts.values() for at in (last.due, last.not_before)]
         times += [*self._lookups_due.values(), *self._checks_due.values()]
         waits = (wait for due in times if (wait := due - monotonic()) > 0)
         return min([_TICK_SECONDS, *waits]) if zones else None
@@ -189,32 +199,66 @@ class DnsRecords:
 
     def _is_due(self, zone: DnsZone) -> bool:
         last = self._attempts.get(zone.name)
-        if last is None or last.settings_at != zone.updated_at or last.due <= monotonic():
+        if last is None or last.settings_at != zone.updated_at:
             return True
-        return _intent(last.wish) != _intent(wish_for(self._memory, zone))
+        if monotonic() < last.not_before:
+            return False
+        is_changed = _intent(last.wish) != _intent(wish_for(self._memory, zone))
+        return is_changed or last.due <= monotonic()
 
     def _start_sync(self, zone: DnsZone) -> None:
         wish, last = wish_for(self._memory, zone), self._attempts.get(zone.name)
-        failures = last.failures if last and last.settings_at == zone.updated_at else 0
-        self._attempts[zone.name] = attempt = _Attempt(wish, zone.updated_at, 0.0, failures)
+        if last is None or last.settings_at != zone.updated_at:
+            attempt = _Attempt(wish=wish, settings_at=zone.updated_at)
+        else:  # a failover gets quick retries, however long the zone has been failing
+            failures = last.failures if _addresses(last.wish) == _addresses(wish) else 0
+            attempt = replace(last, wish=wish, due=0.0, failures=failures)
+        self._attempts[zone.name] = attempt
         self._jobs.start(zone.name, partial(self._sync, zone, attempt))
 
     async def _sync(self, zone: DnsZone, attempt: _Attempt) -> None:
-        outcome = await self._outside.call(access_of(zone, self._sealer), Sync(attempt.wish))
+        job = Sync(attempt.wish, attempt.refused)
+        outcome = await self._outside.call(access_of(zone, self._sealer), job)
         await self._write(partial(_after_sync, self._memory, zone, outcome, self._clock.now()))
-        pause, failures = SYNC_SECONDS, 0
-        if reason := outcome.error or next(iter(outcome.errors.values()), ""):
-            failures = attempt.failures + 1
-            pause = _RETRY_SECONDS[min(failures, len(_RETRY_SECONDS)) - 1]
-            if failures == 1:
-                _log.warning("DNS records not written", zone=zone.name, reason=reason)
-        self._attempts[zone.name] = replace(attempt, due=monotonic() + pause, failures=failures)
+        reason = outcome.error or next(iter(outcome.errors.values()), "")
+        if reason and not attempt.has_errors:
+            _log.warning("DNS records not written", zone=zone.name, reason=reason)
+        attempt = replace(attempt, has_errors=bool(reason))
+        self._attempts[zone.name] = self._rescheduled(zone, attempt, outcome)
+
+    def _rescheduled(self, zone: DnsZone, attempt: _Attempt, outcome: Outcome) -> _Attempt:
+        now = monotonic()
+        zones = sum(
+            other.provider == zone.provider for other in self._memory.all_keyed(DnsZone)
+        )
+        if not outcome.error and not outcome.refused:
+            due = now + pauses.usual_pause(zone.provider, zones)
+            return replace(attempt, due=due, failures=0, refused=())
+        since = attempt.failing_since if attempt.failures else now
+        pause = pauses.retry_pause(
+            zone.provider,
+            zones,
+            failures=attempt.failures + 1,
+            failing_seconds=now - since,
+            refused_again=len({*outcome.refused} & {*attempt.refused}),
+        )
+        return replace(
+            attempt,
+            due=now + pause,
+            not_before=now + outcome.retry_after,
+            failures=attempt.failures + 1,
+            failing_since=since,
+            refused=attempt.refused if outcome.error else outcome.refused,
+        )
+
+
+def _addresses(wish: Wish) -> object:
+    return [(name.name, name.addresses) for name in wish.names if not name.is_removed]
 
 
 def _intent(wish: Wish) -> object:
     """Return the part of a wish that a call does not change."""
-    names = [(name.name, name.addresses) for name in wish.names if not name.is_removed]
-    return names, wish.challenges, wish.incarnation
+    return _addresses(wish), wish.challenges, wish.incarnation
 
 
 def _changed(view: View, before: KeyedObject, after: KeyedObject) -> list[Change]:

@@ -3,6 +3,7 @@
 import asyncio
 import socket
 import sys
+from asyncio.subprocess import Process
 from collections import defaultdict
 from contextlib import nullcontext
 from ipaddress import ip_address
@@ -15,6 +16,7 @@ from manager.ingress.dns.settings import Access, shown_url
 from manager.ingress.dns.zone_jobs import Job, Order, Outcome, Poll
 from manager.store.encryption import Sealer
 from shoal.common.aio.child_processes import child_process
+from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.common.outbound.http_client import (
     failure_reason,
@@ -29,7 +31,8 @@ from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.dns_records import DnsZone, Lookup
 from shoal.model.public_addresses import is_private
 
-CALL_SECONDS = 30.0
+_SILENT_SECONDS = 30.0
+_CALL_SECONDS = 1800.0  # also a provider that lists without end is given up
 _PROGRAM = (sys.executable, "-P", "-W", "ignore", "-m", "manager.ingress.dns.program")
 _API_HOSTS: dict[str, str] = {
     Provider.CLOUDFLARE: "api.cloudflare.com",
@@ -62,14 +65,14 @@ class DnsOutside:
         try:
             async with (
                 nullcontext() if isinstance(job, Poll) else self._locks[access.zone],
-                asyncio.timeout(CALL_SECONDS),
+                asyncio.timeout(_CALL_SECONDS) as whole_call,
                 child_process(*_PROGRAM, stdin=pipe, stdout=pipe, stderr=pipe) as process,
             ):
-                output, said = await process.communicate(
-                    msgspec.json.encode(Order(access, job))
-                )
+                output, said = await _communicate(process, Order(access, job))
         except TimeoutError:
-            return Outcome(error=f"{where} did not answer within {CALL_SECONDS:.0f} s")
+            if whole_call.expired():
+                return Outcome(error=f"{where} did not finish within {_CALL_SECONDS:.0f} s")
+            return Outcome(error=f"{where} did not answer within {_SILENT_SECONDS:.0f} s")
         except OSError as error:
             return Outcome(error=f"cannot start the process that calls {where}: {error}")
         if process.returncode:
@@ -100,6 +103,21 @@ class DnsOutside:
         if is_local or ip.is_multicast or ip.is_reserved or getattr(ip, "ipv4_mapped", None):
             return Lookup(error=f"{shown_url(url)} responds with {ip}, which is not public")
         return Lookup(str(ip))
+
+
+async def _communicate(process: Process, order: Order) -> tuple[bytes, bytes]:
+    """Return a process's output and errors; raises `TimeoutError` once it makes no progress."""
+    assert process.stdin and process.stdout and process.stderr  # noqa: S101, PT018 - pipes
+    output = bytearray()
+    process.stdin.write(msgspec.json.encode(order))
+    process.stdin.close()
+    async with asyncio.timeout(_SILENT_SECONDS) as silence, asyncio.TaskGroup() as group:
+        said = group.create_task(process.stderr.read())
+        while chunk := await process.stdout.read(1 << 16):
+            output += chunk
+            silence.reschedule(monotonic() + _SILENT_SECONDS)
+        await process.wait()
+    return bytes(output), said.result()
 
 
 async def _get(url: URL, family: socket.AddressFamily) -> str:

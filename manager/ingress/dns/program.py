@@ -1,7 +1,7 @@
 """The child process that calls a DNS provider: reads an `Order`, and prints an `Outcome`.
 
-The libraries take more memory than the manager should keep, and some of their requests have no
-time limit.
+The libraries take more memory than the manager should keep. Before the outcome, the process
+prints a newline for each step of progress.
 """
 
 import logging
@@ -21,15 +21,19 @@ import dns.rdatatype
 import msgspec
 
 from manager.ingress.dns import zone_jobs
-from manager.ingress.dns.providers import CLIENTS
+from manager.ingress.dns.providers.client import Client
+from manager.ingress.dns.providers.timer import Timer
 from manager.ingress.dns.settings import parse_server
 from manager.ingress.dns.zone_jobs import Order, Outcome, Poll, Preview, Sync, Test
+from shoal.model.api.dns import Provider
 
 _POLL_SECONDS, _QUERY_SECONDS = 10.0, 2.0
 
 
-def carry_out(order: Order) -> Outcome:
-    client = CLIENTS[order.access.provider](order.access)
+def carry_out(order: Order, timer: Timer | None = None) -> Outcome:
+    if isinstance(order.job, Poll):
+        return _poll(order.job)
+    client = _client_class(Provider(order.access.provider))(order.access, timer or Timer())
     try:
         match order.job:
             case Test():
@@ -37,12 +41,35 @@ def carry_out(order: Order) -> Outcome:
                 return Outcome(ttl=client.ttl)
             case Preview(wish):
                 return zone_jobs.preview(client, wish)
-            case Sync(wish):
-                return zone_jobs.sync(client, wish)
-            case Poll() as poll:
-                return _poll(poll)
+            case Sync(wish, suspects):
+                return zone_jobs.sync(client, wish, suspects)
     except zone_jobs.ProviderFailed as error:
-        return Outcome(error=str(error))
+        return zone_jobs.failed(error)
+
+
+def _client_class(provider: Provider) -> type[Client]:
+    """Import only the provider's own library."""
+    match provider:
+        case Provider.CLOUDFLARE:
+            from manager.ingress.dns.providers.cloudflare import Cloudflare
+
+            return Cloudflare
+        case Provider.DESEC:
+            from manager.ingress.dns.providers.desec import Desec
+
+            return Desec
+        case Provider.DIGITALOCEAN:
+            from manager.ingress.dns.providers.digitalocean import DigitalOcean
+
+            return DigitalOcean
+        case Provider.HETZNER:
+            from manager.ingress.dns.providers.hetzner import Hetzner
+
+            return Hetzner
+        case Provider.RFC2136:
+            from manager.ingress.dns.providers.rfc2136 import Rfc2136
+
+            return Rfc2136
 
 
 def _poll(poll: Poll) -> Outcome:
@@ -79,7 +106,8 @@ def main() -> None:
         os.environ.setdefault("REQUESTS_CA_BUNDLE", authorities)
     os.environ["NETRC"] = os.devnull  # requests would replace the token with root's password
     order = msgspec.json.decode(sys.stdin.buffer.read(), type=Order)
-    sys.stdout.buffer.write(msgspec.json.encode(carry_out(order)))
+    timer = Timer(partial(os.write, sys.stdout.fileno(), b"\n"))
+    sys.stdout.buffer.write(msgspec.json.encode(carry_out(order, timer)))
 
 
 if __name__ == "__main__":

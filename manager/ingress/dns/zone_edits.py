@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shoal.model.formats.addresses import family_of
 
@@ -27,12 +28,25 @@ class RecordSet(Struct, frozen=True):
 
 
 class Edit(Struct, frozen=True):
-    """Replaces a set's values; without `old` it creates the set, without `new` deletes it."""
+    """Replaces a set's values; without `old` it creates the set, without `new` deletes it.
+
+    Attributes:
+        is_independent: it need not wait for the independent edits of other names.
+    """
 
     name: str
     kind: str
     old: tuple[str, ...]
     new: tuple[str, ...]
+    is_independent: bool = False
+
+    @property
+    def added(self) -> tuple[str, ...]:
+        return tuple(value for value in self.new if value not in self.old)
+
+    @property
+    def removed(self) -> tuple[str, ...]:
+        return tuple(value for value in self.old if value not in self.new)
 
 
 class WishedName(Struct, frozen=True, kw_only=True):
@@ -96,7 +110,8 @@ def challenge_name(domain: str) -> str:
 class ZonePlan:
     """The edits that fulfil a wish, in order; with `only`, those for some of its parts.
 
-    A part is a name, or "" for all challenges.
+    A part is a name, or "" for all challenges. The owner set is edited at most twice: new
+    entries are the first edit, and the removal of finished ones is the last.
 
     Attributes:
         errors: why a name, or the challenge with that value, cannot be written.
@@ -113,13 +128,19 @@ class ZonePlan:
         self._before = {(found.name, found.kind): found for found in records}
         self._values = {key: found.values for key, found in self._before.items()}
         self._owners = f"{OWNERS}.{wish.zone}"
+        listed = self._get(self._owners, "TXT")
+        self._claimed = set(listed)
         self.edits: list[Edit] = []
         self.errors: dict[str, str] = {}
         for name in wish.names:
             if only is None or name.name in only:
                 self._plan_name(name)
+        self.edits = [replace(edit, is_independent=True) for edit in self.edits]
         if only is None or "" in only:
             self._plan_challenges()
+        first = self._owner_edit(listed, self._claimed)
+        last = self._owner_edit(self._claimed, self._get(self._owners, "TXT"))
+        self.edits = [*first, *self.edits, *last]
 
     def published(self) -> dict[str, tuple[str, ...]]:
         """Return the present addresses of the wished names that this cluster owns."""
@@ -188,8 +209,20 @@ class ZonePlan:
     def _entry(self, role: str, name: str, value: str = "") -> str:
         return _Entry(role, name, self._wish.cluster, self._wish.incarnation, value).text
 
-    def _list(self, add: Iterable[str] = (), remove: Iterable[str] = ()) -> None:
-        self._set(self._owners, "TXT", {*self._get(self._owners, "TXT")} - {*remove} | {*add})
+    def _claim(self, entries: Collection[str], replaced: Collection[str] = ()) -> None:
+        """List entries before any record is written."""
+        self._claimed = self._claimed.difference(replaced).union(entries)
+        kept = {*self._get(self._owners, "TXT")}.difference(replaced)
+        self._values[self._owners, "TXT"] = tuple(sorted(kept.union(entries)))
+
+    def _release(self, entries: Collection[str]) -> None:
+        """Remove entries after all records are written."""
+        listed = self._get(self._owners, "TXT")
+        self._values[self._owners, "TXT"] = tuple(t for t in listed if t not in entries)
+
+    def _owner_edit(self, old: Collection[str], new: Collection[str]) -> list[Edit]:
+        edit = Edit(self._owners, "TXT", tuple(sorted(old)), tuple(sorted(new)))
+        return [edit] if edit.old != edit.new else []
 
     def _plan_name(self, wished: WishedName) -> None:
         name = wished.name
@@ -203,7 +236,7 @@ class ZonePlan:
         if wished.is_removed:
             if (own or is_unchanged) and not others:
                 self._set_addresses(name, ())
-            self._list(remove=own)
+            self._release(own)
         elif why := self._why_hidden(name):
             self.errors[name] = why
         elif not wished.takes_over and (
@@ -212,7 +245,7 @@ class ZonePlan:
             command = f"shoal dns add {shlex.quote(name)} --take-over"
             self.errors[name] = f"{why}. To replace its records, run `{command}`"
         elif wished.addresses:
-            self._list(add=[self._entry("name", name)], remove=listed)
+            self._claim([self._entry("name", name)], replaced=listed)
             self._set(name, "CNAME", ())
             self._set_addresses(name, wished.addresses)
 
@@ -265,7 +298,7 @@ class ZonePlan:
                 texts[value] = challenge_name(domain)
         new = [self._entry("stand-in", name) for name in stand_ins]
         new += [self._entry("challenge", name, value) for value, name in texts.items()]
-        self._list(add=new)
+        self._claim(new)
         for name, addresses in stand_ins.items():
             self._set_addresses(name, addresses)
         for value, name in texts.items():
@@ -275,7 +308,7 @@ class ZonePlan:
                 self._set(entry.name, "TXT", {*self._get(entry.name, "TXT")} - {entry.value})
             elif not entry.value and entry.name not in stand_ins:
                 self._set_addresses(entry.name, ())
-        self._list(remove=old.keys() - set(new))
+        self._release(old.keys() - set(new))
 
     def _has_only(self, entry: _Entry, own: Iterable[_Entry]) -> bool:
         """Whether the entry's TXT set has nothing but this cluster's challenges."""
@@ -312,6 +345,14 @@ def _in_removal_order(entries: Collection[_Entry]) -> list[_Entry]:
         return not entry.value, -base.count("."), (base == entry.name) != is_parent
 
     return sorted(entries, key=rank)
+
+
+def applied(records: Iterable[RecordSet], edits: Iterable[Edit], ttl: int) -> list[RecordSet]:
+    """Return a zone's records as they are after the edits."""
+    sets = {(found.name, found.kind): found for found in records}
+    for edit in edits:
+        sets[edit.name, edit.kind] = RecordSet(edit.name, edit.kind, edit.new, ttl)
+    return [found for found in sets.values() if found.values]
 
 
 def merged(edits: Iterable[Edit]) -> list[Edit]:

@@ -34,6 +34,7 @@ from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.public_addresses import is_private
 
 _WAIT_SECONDS, _POLL_SECONDS = 90.0, 0.3
+_SECONDS_PER_NAME = 4.0  # at DigitalOcean a name takes up to 9 requests, of 250 in a minute
 _MAX_KEY_BYTES = 1 << 16
 _UNSETTLED = (NameState.PENDING, NameState.REMOVING)
 _NAME_HELP = "such as example.com or '*.example.com'"
@@ -253,7 +254,8 @@ async def _resume(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _settled(client: Client, names: Collection[str]) -> DnsStatus:
     """Wait until the leader has tried to write these names."""
-    deadline = monotonic() + _WAIT_SECONDS
+    seconds = _WAIT_SECONDS + _SECONDS_PER_NAME * len(names)
+    deadline = monotonic() + seconds
     while True:
         status = await _status(client)
         waiting = [n.name for n in _names(status) if n.name in names and n.state in _UNSETTLED]
@@ -261,7 +263,7 @@ async def _settled(client: Client, names: Collection[str]) -> DnsStatus:
             return status
         if monotonic() > deadline:
             raise Unavailable(
-                f"the leader has not written {', '.join(waiting)} within {_WAIT_SECONDS:.0f} s,"
+                f"the leader has not written {', '.join(waiting)} within {seconds:.0f} s,"
                 " and keeps trying: see `shoal dns ls` and `shoal status`"
             )
         await asyncio.sleep(_POLL_SECONDS)

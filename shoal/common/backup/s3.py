@@ -25,12 +25,8 @@ from shoal.common.backup.chunks import ChunkReader
 from shoal.common.backup.s3_retries import RetryPolicy, is_temporary
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable, shortened
-from shoal.common.outbound.http_client import (
-    failure_reason,
-    read_small_body,
-    retry_after,
-    send_request,
-)
+from shoal.common.outbound.http_client import failure_reason, read_small_body, send_request
+from shoal.common.outbound.retry_after import retry_after_seconds
 from shoal.common.pki.certificates import load_chain
 from shoal.model.backup import Credentials, Destination
 from shoal.model.errors import (
@@ -345,7 +341,7 @@ class Bucket:
                 if answer.status >= 300:
                     content = await read_small_body(answer, _ANSWER_BYTES)
                     raise self._refusal(
-                        key, answer.status, _parse(content), retry_after(answer)
+                        key, answer.status, _parse(content), retry_after_seconds(answer.headers)
                     )
                 yield answer
         except (aiohttp.ClientError, TimeoutError) as error:

@@ -10,7 +10,6 @@ import os
 import ssl
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
-from email.utils import parsedate_to_datetime
 from typing import Any
 
 import aiohttp
@@ -117,20 +116,6 @@ async def read_small_body(answer: aiohttp.ClientResponse, limit: int) -> bytes:
                 f"the response from {answer.url} has more than {limit} bytes"
             )
     return bytes(found)
-
-
-def retry_after(response: aiohttp.ClientResponse) -> float | None:
-    """Return `Retry-After` in seconds. A date is compared with the server's own clock."""
-    text = response.headers.get("Retry-After", "").strip()
-    if text.isdecimal():
-        return float(text)
-    try:
-        retry_at, now = (
-            parsedate_to_datetime(date) for date in (text, response.headers["Date"])
-        )
-        return max(0.0, (retry_at - now).total_seconds())
-    except (KeyError, TypeError, ValueError):
-        return None
 
 
 def failure_reason(error: Exception) -> str:

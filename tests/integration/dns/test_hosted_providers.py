@@ -1,52 +1,26 @@
-"""octoDNS's real providers against mocks of their APIs. No test contacts a provider."""
+"""The providers' real libraries against mocks of their APIs. No test contacts a provider."""
 
 import copy
-from collections.abc import Iterator
 
 import pytest
 from msgspec.structs import replace
 
-from manager.ingress.dns.program import carry_out
-from manager.ingress.dns.settings import Access
-from manager.ingress.dns.zone_edits import Wish, WishedName
-from manager.ingress.dns.zone_jobs import Job, Order, Outcome, Sync
+from manager.ingress.dns.zone_jobs import Sync
 from manager.ingress.dns.zone_jobs import Test as CredentialTest
-from tests.integration.dns.hosted_mocks import MOCKS, READ_TOKEN, TOKEN, ZONE, Mock, serving
+from tests.integration.dns.hosted_mocks import READ_TOKEN, ZONE, Mock
+from tests.integration.dns.hosted_zones import (
+    ONE,
+    SIX,
+    THEIRS,
+    THREE,
+    TWO,
+    contents,
+    mock_zone,  # noqa: F401 - a fixture
+    run,
+    wish,
+)
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")  # octoDNS's, of itself
-
-ONE, TWO, THREE, SIX = "203.0.113.1", "203.0.113.2", "203.0.113.3", "2001:db8::1"
-THEIRS = f"name=theirs.{ZONE} cluster=another incarnation=1"
-
-
-@pytest.fixture(params=MOCKS)
-def mock(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mock]:
-    monkeypatch.setenv("no_proxy", "127.0.0.1")
-    with serving(MOCKS[request.param]()) as served:
-        served.add("", "NS", "ns.invalid.")
-        served.add("", "MX", "not what a parser expects")
-        served.add("", "TXT", '"v=spf1 -all; x"')
-        served.add("old", "A", ONE)
-        served.add("blog", "CNAME", "pages.example.org.")
-        served.add("theirs", "A", "198.51.100.9")
-        served.add("_shoal", "TXT", f'"{THEIRS}"')
-        yield served
-
-
-def run(mock: Mock, job: Job, token: str = TOKEN, zone: str = ZONE) -> Outcome:
-    provider = type(mock).__name__.lower()
-    access = Access(zone=zone, provider=provider, server=mock.url, credential=token)
-    return carry_out(Order(access, job))
-
-
-def wish(labels: str, *addresses: str, **fields: bool) -> Wish:
-    names = (f"{label}.{ZONE}".removeprefix("@.") for label in labels.split())
-    wished = tuple(WishedName(name=name, addresses=addresses, **fields) for name in names)
-    return Wish(zone=ZONE, cluster="ours", incarnation=1, names=wished)
-
-
-def contents(mock: Mock) -> set[tuple[str, str, str]]:
-    return {(row["name"], row["type"], row["value"].strip('"')) for row in mock.rows.values()}
 
 
 def test_names_follow_the_addresses_and_are_never_empty(mock: Mock) -> None:
@@ -118,3 +92,72 @@ def test_cloudflare_keeps_a_name_behind_its_proxy(mock: Mock) -> None:
     before = copy.deepcopy(mock.rows)
     assert not run(mock, Sync(wish("shop www", ONE, TWO, SIX))).errors
     assert mock.rows == before
+
+
+def test_texts_of_others_keep_their_spelling(mock: Mock) -> None:
+    """Like octodns-cloudflare#147 and lego#763."""
+    for text in ('"a=1; b"', '"one" "two"', r'"say \"hi\" \\ x"'):
+        mock.add("_acme-challenge", "TXT", text)
+    before = [row["value"] for row in mock.of("_acme-challenge", "TXT")]
+    run(mock, Sync(plain := wish("*", ONE)))
+    for challenges in ({"v": f"*.{ZONE}", "w": f"*.{ZONE}"}, {"w": f"*.{ZONE}"}, {}):
+        assert not run(mock, Sync(replace(plain, challenges=challenges))).errors
+        texts = [row["value"] for row in mock.of("_acme-challenge", "TXT")]
+        added = [text.strip('"') for text in texts if text not in before]
+        assert (set(texts) >= set(before), sorted(added)) == (True, list(challenges))
+
+
+@pytest.mark.parametrize("mock", ["cloudflare", "digitalocean"], indirect=True)
+@pytest.mark.parametrize("ttl", [1, 3600])
+def test_one_record_with_another_ttl_is_corrected_once(mock: Mock, ttl: int) -> None:
+    """Like octodns#1090, where Cloudflare's automatic TTL of 1 was rewritten for ever."""
+    run(mock, Sync(wished := wish("www", ONE, TWO)))
+    mock.of("www", "A")[1]["ttl"] = ttl
+    mock.requests.clear()
+    for _ in range(2):
+        assert not run(mock, Sync(wished)).errors
+    assert [row["ttl"] for row in mock.of("www", "A")] == [60, 60]
+    assert len([request for request in mock.requests if request.method != "GET"]) == 1
+
+
+def test_refused_name_has_the_providers_reason_and_holds_up_no_other(mock: Mock) -> None:
+    """Like external-dns#3706, where Cloudflare's nested reason was not shown."""
+    mock.refused_names = {"b"}
+    outcome = run(mock, Sync(wish("a b c", ONE, SIX)))
+    assert (outcome.refused, [*outcome.errors]) == ((f"b.{ZONE}",), [f"b.{ZONE}"])
+    assert outcome.errors[f"b.{ZONE}"].endswith(": b is protected")
+    assert mock.values("a", "A", "AAAA") == mock.values("c", "A", "AAAA") == {ONE, SIX}
+
+
+def test_long_name_and_its_challenge_come_and_go(mock: Mock) -> None:
+    before, domain = contents(mock), ".".join(["x" * 60] * 3 + [ZONE])
+    challenged = replace(wish("*", ONE), challenges={"v" * 43: domain})
+    assert run(mock, Sync(challenged)).challenges == ("v" * 43,)
+    assert not run(mock, Sync(wish("*", is_removed=True))).errors
+    assert contents(mock) == before
+
+
+@pytest.mark.parametrize("mock", ["hetzner"], indirect=True)
+@pytest.mark.parametrize("locks_zone", [False, True])
+def test_hetzner_waits_for_slow_actions_in_their_order(mock: Mock, locks_zone: bool) -> None:
+    def check() -> None:
+        listed = "".join(mock.values("_shoal", "TXT"))
+        unlisted.extend(n for n in "ab" if mock.of(n, "A") and f"={n}.{ZONE}" not in listed)
+
+    unlisted, mock.after_write = [], check
+    mock.action_seconds, mock.locks_zone = 45, locks_zone
+    outcome = run(mock, Sync(wish("a b blog", ONE, takes_over=True)))
+    assert (outcome.error, outcome.errors, len(outcome.published)) == ("", {}, 3)
+    assert not run(mock, Sync(wish("a b", is_removed=True))).errors
+    assert not unlisted
+
+
+@pytest.mark.parametrize("mock", ["hetzner"], indirect=True)
+def test_hetzner_reports_an_action_that_fails_or_never_ends(mock: Mock) -> None:
+    mock.failing_names = {"b"}
+    outcome = run(mock, Sync(wish("a b c", ONE)))
+    assert [*outcome.errors] == [f"b.{ZONE}"]
+    assert "action failed: the zone is too large (action_failed)" in outcome.errors[f"b.{ZONE}"]
+    assert mock.values("a", "A") == mock.values("c", "A") == {ONE}
+    mock.action_seconds = 1e6
+    assert "has not ended after 120 s" in run(mock, Sync(wish("a", TWO))).error

@@ -120,9 +120,9 @@ class DnsCluster:
     async def change(self, number: int, **fields: Any) -> None:
         await self.manager.write(Update(replace(self.memory.node(node_id(number)), **fields)))
 
-    async def connect(self) -> None:
+    async def connect(self, provider: str = "hetzner", zone: str = ZONE) -> None:
         await self.admin.connect(
-            Access(zone=ZONE, provider="hetzner", server="", credential="t")
+            Access(zone=zone, provider=provider, server="", credential="t")
         )
 
     async def add(self, *names: str, **fields: Any) -> None:
