@@ -13,6 +13,7 @@ from shoal.cli.backup.app_backups import (
     named_source,
 )
 from shoal.cli.backup.app_recovery import recover
+from shoal.cli.backup.files import warn_of_temporary_keys
 from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
 from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.volume_status import needing_volume_backups
@@ -108,13 +109,19 @@ def _run(arguments: argparse.Namespace) -> int:
             )
         return run_with_client(arguments, _start_empty)
     at = None if arguments.at is None else parse_time(arguments.at, SystemClock().now())
+    source = named_source(arguments)
+    if source is not None and not (arguments.dry_run or arguments.cancel):
+        warn_of_temporary_keys(
+            source.credentials,
+            "If they expire before the restore ends, it fails: then repeat it with new keys.",
+        )
     if arguments.deploy:
         arguments.request = RecoveryRequest(
             at=at,
             backup=arguments.backup or "",
             node=arguments.node,
             skip_backup=arguments.no_backup,
-            source=named_source(arguments),
+            source=source,
             cluster=arguments.from_cluster,
             skipped_volumes=tuple(arguments.skipped),
         )
@@ -126,7 +133,7 @@ def _run(arguments: argparse.Namespace) -> int:
         lost=arguments.lost,
         node=arguments.node,
         skip_backup=arguments.no_backup,
-        source=named_source(arguments),
+        source=source,
     )
     return run_with_client(arguments, _cancel if arguments.cancel else _restore)
 

@@ -78,6 +78,17 @@ def access_to(location: str, arguments: argparse.Namespace) -> tuple[Destination
     )
 
 
+def warn_of_temporary_keys(credentials: Credentials, consequence: str) -> None:
+    """Call it for credentials that the cluster stores."""
+    if credentials.session_token:
+        print(
+            "warning: AWS_SESSION_TOKEN is set, so these S3 keys are temporary, and usually"
+            " expire within hours. The cluster stores them and cannot renew them."
+            f" {consequence}",
+            file=sys.stderr,
+        )
+
+
 async def write_file(
     arguments: argparse.Namespace,
     encrypted: AsyncIterable[bytes],

@@ -75,6 +75,11 @@ async def confirmed_change(client: Client, arguments: argparse.Namespace) -> Sch
     destination, credentials = None, Credentials(passphrase=arguments.passphrase)
     if arguments.to is not None:
         destination, credentials = files.access_to(arguments.to, arguments)
+        files.warn_of_temporary_keys(
+            credentials,
+            "Once they expire, backups fail: run this command again with permanent keys, and"
+            " without that variable.",
+        )
     change = ScheduleChange(
         cron=None if arguments.cron is None else arguments.cron.strip(),
         keep=arguments.keep,

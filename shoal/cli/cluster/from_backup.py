@@ -163,6 +163,12 @@ async def read_backup(arguments: argparse.Namespace) -> Backup:
     destination = replace(destination, location=host_dir or place)
     is_source = folders or host_dir or (is_remote and given != arguments.file)
     source = BackupSource(destination=destination, credentials=credentials)
+    if is_source:
+        files.warn_of_temporary_keys(
+            credentials,
+            "Once they expire, the restore and the new cluster's backups fail: use permanent"
+            " keys, now or later with `shoal backup schedule --to`.",
+        )
     return Backup(
         file=arguments.file,
         facts=facts,

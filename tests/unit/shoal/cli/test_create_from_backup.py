@@ -87,3 +87,15 @@ def test_unusable_flags_and_passphrase_are_refused(place, monkeypatch):
     monkeypatch.setenv(files.PASSPHRASE, "wrong")
     with pytest.raises(ClusterError, match="passphrase"):
         read("--from", place)
+
+
+@pytest.mark.parametrize("token", ["expiring", ""])
+def test_temporary_keys_for_the_new_schedule_cause_a_warning(place, monkeypatch, capsys, token):
+    def with_token(*given):
+        destination, credentials = access_to(*given)
+        return destination, msgspec.structs.replace(credentials, session_token=token)
+
+    access_to = files.access_to
+    monkeypatch.setattr(files, "access_to", with_token)
+    assert read("--from", place).origin.source.credentials.session_token == token
+    assert ("AWS_SESSION_TOKEN" in capsys.readouterr().err) == bool(token)
