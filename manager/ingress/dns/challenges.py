@@ -14,13 +14,17 @@ from manager.ingress.dns.zones import state_of, why_paused, zone_answering
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.clock import monotonic
+from shoal.model.api.dns import Provider
 from shoal.model.errors import FailedPrecondition
+from shoal.model.ingress.certificates import CertificateOrder
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
 
-_WRITE_SECONDS = 70.0
+_WRITE_SECONDS = 300.0  # a provider may take seconds for each edit, or ask for a pause
 _BEHIND_SECONDS = 600.0
 _UNREACHED_SECONDS = 60.0
 """A firewall may keep the leader, but not the authority, from asking the name servers."""
+_SPREAD_SECONDS: dict[str, float] = {Provider.RFC2136: 0.0, Provider.DESEC: 80.0}
+_USUAL_SPREAD_SECONDS, _LONGEST_SPREAD_SECONDS = 30.0, 300.0
 
 
 class ZoneCheck:
@@ -38,13 +42,25 @@ class ZoneCheck:
             found = await self._outside.call(access_of(zone, self._sealer), poll)
             waited = monotonic() - began
             if not found.behind and (found.confirmed or waited > _UNREACHED_SECONDS):
-                return
+                break
             if waited > _BEHIND_SECONDS:
                 raise FailedPrecondition(
                     f"the name servers {', '.join(found.behind)} do not have {poll.name} after"
                     f" {_BEHIND_SECONDS:.0f} s: check that they follow the zone's primary"
                 )
             await asyncio.sleep(1)
+        await asyncio.sleep(self._spread_seconds(zone, domain))
+
+    def _spread_seconds(self, zone: DnsZone, domain: str) -> float:
+        """Return how long the value may need to reach every site of an anycast name server.
+
+        The leader sees only the nearest site, and an authority asks from several regions. Each
+        failed attempt doubles the time.
+        """
+        order = self._memory.keyed(CertificateOrder, domain)
+        doublings = min(order.failures, 10) if order is not None else 0
+        seconds = _SPREAD_SECONDS.get(zone.provider, _USUAL_SPREAD_SECONDS)
+        return min(seconds * 2.0**doublings, _LONGEST_SPREAD_SECONDS)
 
     async def _written(self, domain: str, value: str) -> DnsZone:
         reason = "the provider has not answered"
