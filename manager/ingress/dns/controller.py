@@ -39,6 +39,7 @@ _log = structlog.get_logger(__name__)
 LOOKUP_SECONDS = 60.0
 _FIRST_LOOKUP_SECONDS = 2.0
 _TICK_SECONDS = 5.0
+_SLOW_CALL_SECONDS = 10.0
 _CHECK_SECONDS, _RECHECK_SECONDS = 20.0, 5.0
 _CHECKS_AT_ONCE = 50
 _TRIES = 5
@@ -57,6 +58,7 @@ class _Attempt(Struct, frozen=True, kw_only=True):
 
     wish: Wish
     settings_at: datetime
+    started: float = 0.0
     due: float = 0.0
     not_before: float = 0.0
     failures: int = 0
@@ -100,6 +102,8 @@ class DnsRecords:
                 if name in self._jobs.running:
                     self._jobs.cancel(name)
         for zone in active.values():
+            if zone.name in self._jobs.running and self._holds_up_failover(zone):
+                self._jobs.cancel(zone.name)
             if zone.name not in self._jobs.running and self._is_due(zone):
                 self._start_sync(zone)
         self._start_checks()
@@ -197,6 +201,17 @@ class DnsRecords:
         if answer.address and not last and not before.address:
             self._lookups_due[url] = monotonic() + _FIRST_LOOKUP_SECONDS
 
+    def _holds_up_failover(self, zone: DnsZone) -> bool:
+        """Whether the running call is slow, and publishes an address that has left since."""
+        running = self._attempts[zone.name]
+        if monotonic() < running.started + _SLOW_CALL_SECONDS:
+            return False
+        wanted = {name.name: name.addresses for name in wish_for(self._memory, zone).names}
+        return any(
+            wanted.get(name.name) and not set(name.addresses).issubset(wanted[name.name])
+            for name in running.wish.names
+        )
+
     def _is_due(self, zone: DnsZone) -> bool:
         last = self._attempts.get(zone.name)
         if last is None or last.settings_at != zone.updated_at:
@@ -213,7 +228,7 @@ class DnsRecords:
         else:  # a failover gets quick retries, however long the zone has been failing
             failures = last.failures if _addresses(last.wish) == _addresses(wish) else 0
             attempt = replace(last, wish=wish, due=0.0, failures=failures)
-        self._attempts[zone.name] = attempt
+        self._attempts[zone.name] = attempt = replace(attempt, started=monotonic())
         self._jobs.start(zone.name, partial(self._sync, zone, attempt))
 
     async def _sync(self, zone: DnsZone, attempt: _Attempt) -> None:

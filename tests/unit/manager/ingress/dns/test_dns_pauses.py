@@ -102,3 +102,13 @@ def test_day_at_desec_stays_within_its_limits(zones: int, refused: int | None) -
 
 def test_only_desec_zones_share_a_daily_limit() -> None:
     assert pauses.usual_pause("desec", 3) == pauses.usual_pause("cloudflare", 50) == 600
+
+
+async def test_failover_ends_a_slow_call_that_still_writes_the_failed_node() -> None:
+    async with dns_cluster() as cluster:
+        cluster.provider.seconds = 200
+        await cluster.admin.pause((), is_paused=False)  # starts a call
+        await asyncio.sleep(30)
+        cluster.provider.seconds = 1
+        await cluster.set_up(3, is_up=False)
+        assert await cluster.after(2) == ips(1, 2)
