@@ -1,6 +1,5 @@
 """`rclone serve docker` as the volume plugin of three hosts that share one remote."""
 
-import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -13,16 +12,14 @@ import pytest
 
 from shoal.cli.sandbox.mounts import detach_below
 from tests.e2e.cluster import Cluster, eventually
+from tests.tools import tool
 
 pytestmark = [
     pytest.mark.release,
     pytest.mark.root,
     pytest.mark.e2e,
     pytest.mark.timeout(300),
-    pytest.mark.skipif(
-        not (shutil.which("rclone") and Path("/dev/fuse").exists()),
-        reason="needs rclone and FUSE: ./scripts/install --tests",
-    ),
+    pytest.mark.skipif(not Path("/dev/fuse").exists(), reason="needs FUSE"),
 ]
 
 BINDERS = [f"binder{number}" for number in range(4)]  # one per runtime slot
@@ -44,7 +41,7 @@ class Rclone:
         socket.unlink(missing_ok=True)
         flags = (f"--base-dir={own}/mounts", f"--cache-dir={own}", f"--socket-addr={socket}")
         self.processes[host] = subprocess.Popen(
-            ["rclone", "serve", "docker", "--config=/dev/null", *flags]
+            [tool("rclone", "s3"), "serve", "docker", "--config=/dev/null", *flags]
         )
         eventually(socket.exists, bool)
 
