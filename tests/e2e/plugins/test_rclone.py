@@ -1,5 +1,6 @@
 """`rclone serve docker` as the volume plugin of three hosts that share one remote."""
 
+import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
