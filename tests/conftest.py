@@ -22,6 +22,7 @@ def pytest_configure() -> None:
     """
     asyncio.set_event_loop(None)
     raise_descriptor_limit()
+    gc.set_threshold(50_000, 20, 20)  # tests create many objects, few of them in cycles
     os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"  # for `docker`
     # A traceback rendered by `rich` blocks the event loop long enough for leases to expire.
     plain = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)

@@ -3,7 +3,7 @@
 import json
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -118,9 +118,18 @@ def _stop_unused_clusters(
         shared_mesh.stop()
 
 
-@pytest.hookimpl(trylast=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Order files: shared cluster first, then the mesh, private hosts and the shared host.
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None, None, None]:
+    """Mark the shared cluster's tests before `-m` selects, and order the files after it."""
+    for item in items:
+        if "started_cluster" in getattr(item, "fixturenames", ()):
+            item.add_marker(pytest.mark.shared_cluster)
+    yield
+    _order_files(items)
+
+
+def _order_files(items: list[pytest.Item]) -> None:
+    """The shared cluster comes first, then the mesh, private hosts and the shared host.
 
     The last group is short, so parallel workers finish together.
     """

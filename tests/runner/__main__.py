@@ -5,16 +5,14 @@ Other arguments go to every pytest, for example `-k NAME` or `--seeds 5000`.
 
 import argparse
 import secrets
-import shlex
 import signal
 import sys
+import time
 from pathlib import Path
 
 from tests.runner import plan
-from tests.runner.execution import run_step
-from tests.runner.results import Result, summarize, write_junit
-
-_REPORTS = Path("build/test-results")
+from tests.runner.execution import run_steps
+from tests.runner.results import REPORTS, Result, summarize, write_junit
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -25,6 +23,14 @@ def _parser() -> argparse.ArgumentParser:
     )
     tier.add_argument(
         "--machines", action="store_true", help="the default tier and the emulated machines"
+    )
+    tier.add_argument(
+        "--only",
+        nargs="+",
+        choices=plan.DEFAULT_PARTS,
+        default=plan.DEFAULT_PARTS,
+        metavar="PART",
+        help=f"these parts of the default tier: {', '.join(plan.DEFAULT_PARTS)}",
     )
     tier.add_argument(
         "--release",
@@ -58,12 +64,17 @@ def main() -> int:
     elif options.check:
         steps = plan.check_tier()
     else:
-        steps = plan.default_tier(machines=options.machines, full="--full" in arguments)
+        steps = plan.default_tier(
+            options.only, machines=options.machines, full="--full" in arguments
+        )
     print(seeds, end="")
+    began = time.monotonic()
     results = _run([step.refined(arguments, options.markers) for step in steps])
     if options.junitxml:
         write_junit(results, options.junitxml)
-    table, succeeded = summarize(results, must_be_complete=options.release is not None)
+    table, succeeded = summarize(
+        results, time.monotonic() - began, must_be_complete=options.release is not None
+    )
     print(f"\n=== summary\n{seeds}{table}")
     return 0 if succeeded else 1
 
@@ -71,14 +82,10 @@ def main() -> int:
 def _run(steps: list[plan.Step]) -> list[Result]:
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
-    results = []
     try:
-        for step in steps:
-            print(f"\n=== {step.title}: {shlex.join(step.words())}", flush=True)
-            results.append(run_step(step, _REPORTS))
+        return run_steps(steps, REPORTS, sys.stdout)
     except KeyboardInterrupt:
         sys.exit(130)
-    return results
 
 
 sys.exit(main())

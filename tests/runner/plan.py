@@ -1,7 +1,8 @@
-"""The steps of each tier. They run one after the other."""
+"""The steps of each tier. They run one after the other, beside at most one background step."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 
 @dataclass(frozen=True)
@@ -13,6 +14,10 @@ class Step:
     command: tuple[str, ...]
     markers: tuple[str, ...] = ()
     """Expressions for `pytest -m`, which a test must all match."""
+    in_background: bool = False
+    """The next steps run beside it, until another background step is due."""
+    has_low_priority: bool = False
+    """It gets only the processor time that the others leave."""
 
     @property
     def is_pytest(self) -> bool:
@@ -36,49 +41,79 @@ def _pytest(part: str, *arguments: str, folders: Sequence[str] = ()) -> Step:
     return Step(part, part, ("pytest", "-q", "--durations=10", *paths, *arguments))
 
 
-def _parallel_then_alone(step: Step, *arguments: str) -> tuple[Step, Step]:
-    """These tests mostly wait for the kernel or for daemons, so three share two cores."""
-    parallel = step.refined(["-n3", "--dist=loadfile", *arguments], ["not alone"])
-    return parallel, replace(step.refined(markers=["alone"]), title=f"{step.title} alone")
+def _parallel(step: Step, *, workers: int) -> Step:
+    """These tests often wait for the kernel or for daemons, so three share two cores."""
+    order = ["--no-loadscope-reorder"] if step.part == "e2e" else []  # its conftest.py sorts
+    return step.refined([f"-n{workers}", "--dist=loadfile", *order], ["not alone"])
 
 
-_MACHINE = _pytest("machine", "--full")
-STEPS = (
+def _alone(step: Step) -> Step:
+    return replace(step.refined(markers=["alone"]), title=f"{step.title} alone")
+
+
+def _host(file: Path) -> Step:
+    """The tests of one kind of host print the versions that they ran with."""
+    part = file.stem.removeprefix("test_").replace("_", "-")
+    return _pytest(part, "-s", folders=[f"hosts/{file.name}"])
+
+
+_STATIC = (
     Step("static", "format", ("ruff", "format", "--check", ".")),
     Step("static", "lint", ("ruff", "check", ".")),
     Step("static", "types", ("mypy", "--num-workers=auto")),
     Step("static", "imports", ("lint-imports",)),
-    _pytest(
-        "unit",
-        "-nauto",
-        "--dist=worksteal",
-        "--hypothesis-profile=ci",  # no deadlines, which a busy machine would miss
-        folders=["architecture", "properties", "unit"],
-    ),
-    _pytest("simulation", "-nauto", "--maxschedchunk=2", "--timeout=1200"),
-    *_parallel_then_alone(_pytest("integration", folders=["contract", "integration"])),
-    *_parallel_then_alone(_pytest("e2e"), "--no-loadscope-reorder"),  # its conftest.py sorts
-    _pytest("upgrade"),
-    _pytest("faults"),
-    _MACHINE,
 )
-PARTS = tuple(dict.fromkeys(step.part for step in STEPS))
+_UNIT = _pytest(
+    "unit",
+    "-nauto",
+    "--dist=worksteal",
+    "--hypothesis-profile=ci",  # no deadlines, which a busy machine would miss
+    folders=["architecture", "properties", "unit"],
+)
+_SIMULATION = _pytest("simulation", "-nauto", "--maxschedchunk=2", "--timeout=1200")
+_INTEGRATION = _pytest("integration", folders=["contract", "integration"])
+_E2E = _pytest("e2e")
+_SERIAL = (*map(_alone, (_INTEGRATION, _E2E)), _pytest("upgrade"), _pytest("faults"))
+_MACHINE = _pytest("machine", "--full")
+_RELEASE = (
+    *(*_STATIC, _UNIT, _SIMULATION),
+    *(_parallel(_INTEGRATION, workers=3), _parallel(_E2E, workers=3)),
+    *(*_SERIAL, _MACHINE),
+    *map(_host, sorted((Path(__file__).parents[1] / "hosts").glob("test_*.py"))),
+)
+_DEFAULT = (
+    *(*_STATIC, _UNIT),
+    # One process has all tests of the shared cluster, which therefore starts only once.
+    replace(
+        _E2E.refined(markers=["not alone", "shared_cluster"]),
+        title="e2e shared cluster",
+        in_background=True,
+    ),
+    _parallel(_E2E, workers=2).refined(markers=["not shared_cluster"]),
+    _parallel(_INTEGRATION, workers=2),
+    # The serial steps mostly wait, and the simulation's time is virtual.
+    replace(_SIMULATION, in_background=True, has_low_priority=True),
+    *_SERIAL,
+)
+PARTS = tuple(dict.fromkeys(step.part for step in _RELEASE))
+DEFAULT_PARTS = tuple(dict.fromkeys(step.part for step in _DEFAULT))
 
 
 def check_tier() -> list[Step]:
-    steps = [step for step in default_tier() if step.part in ("static", "unit")]
-    return [step.refined(markers=["not root"]) for step in steps]
+    return [step.refined(markers=["not root"]) for step in default_tier(["static", "unit"])]
 
 
-def default_tier(*, machines: bool = False, full: bool = False) -> list[Step]:
+def default_tier(
+    parts: Sequence[str] = DEFAULT_PARTS, *, machines: bool = False, full: bool = False
+) -> list[Step]:
     steps = [
         step.refined(["--full"]) if full else step.refined(markers=["not release"])
-        for step in STEPS
-        if step is not _MACHINE
+        for step in _DEFAULT
+        if step.part in parts
     ]
     return [*steps, _MACHINE] if machines else steps
 
 
 def release_tier(parts: Sequence[str], fresh_seed: int) -> list[Step]:
     arguments = ["--full", f"--fresh-seed={fresh_seed}"]
-    return [step.refined(arguments) for step in STEPS if step.part in (parts or PARTS)]
+    return [step.refined(arguments) for step in _RELEASE if step.part in (parts or PARTS)]

@@ -8,6 +8,9 @@ from xml.etree import ElementTree
 
 from tests.tools import UNSUPPORTED
 
+REPORTS = Path("build/test-results")
+"""Has the JUnit report of each step, with the time of each test."""
+
 
 @dataclass
 class Result:
@@ -34,23 +37,29 @@ class Result:
             else:
                 self.passed += 1
 
+    @property
+    def is_complete(self) -> bool:
+        return all(reason.startswith(UNSUPPORTED) for reason in self.skips)
+
     def verdict(self) -> str:
         if self.code:
             return f"FAILED ({self.code})"
-        if any(not reason.startswith(UNSUPPORTED) for reason in self.skips):
+        if not self.is_complete:
             return "INCOMPLETE"
         if self.skips:
             return "passed with skips"
         return "no tests" if self.passed == 0 else "passed"
 
 
-def summarize(results: Sequence[Result], *, must_be_complete: bool) -> tuple[str, bool]:
+def summarize(
+    results: Sequence[Result], seconds: float, *, must_be_complete: bool
+) -> tuple[str, bool]:
     """Return the table, and whether the run succeeded."""
     counts = [result.passed for result in results if result.passed is not None]
     total = Result(
         "total",
         int(any(result.code for result in results)),
-        sum(result.seconds for result in results),
+        seconds,
         sum(counts) if counts else None,
         skips=sum((result.skips for result in results), Counter()),
     )

@@ -1,11 +1,12 @@
 """The runner and the seeds plugin, with a real pytest on a small project."""
 
 import os
+from io import StringIO
 from pathlib import Path
 
 import pytest
 
-from tests.runner.execution import run_step
+from tests.runner.execution import run_steps
 from tests.runner.plan import Step
 from tests.runner.results import summarize, write_junit
 from tests.seeds import FAILED_SEEDS, failed_seeds
@@ -25,32 +26,53 @@ def run(tmp_path, monkeypatch):
     def run_pytest(source, *arguments):
         Path("test_it.py").write_text(f"import pytest\nfrom tests.tools import *\n{source}")
         step = Step("unit", "unit", ("pytest", "-p", "tests.seeds", *arguments))
-        return run_step(step, tmp_path)
+        return run_steps([step], tmp_path, StringIO())[0]
 
     return run_pytest
 
 
 def test_missing_tool_is_named_and_fails_a_release(run):
     result = run("def test_a(): pass\ndef test_b(): tool('absent-program')")
-    table, succeeded = summarize([result], must_be_complete=True)
+    table, succeeded = summarize([result], 1, must_be_complete=True)
     assert "1 skipped: needs absent-program" in table
     assert table.count("INCOMPLETE") == 2
     assert not succeeded
-    assert summarize([result], must_be_complete=False) == (table, True)
+    assert summarize([result], 1, must_be_complete=False) == (table, True)
 
 
 def test_feature_that_the_kernel_lacks_is_named_and_allows_a_release(run):
     result = run("def test_a(): pass\ndef test_b(): pytest.skip(f'{UNSUPPORTED}: no SCTP')")
-    table, succeeded = summarize([result], must_be_complete=True)
+    table, succeeded = summarize([result], 1, must_be_complete=True)
     assert "no SCTP" in table
     assert (result.verdict(), succeeded) == ("passed with skips", True)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "source", ["", "import absent_module", "import os; os._exit(0)", "def test_a(): 1 / 0"]
 )
 def test_run_fails_unless_a_test_passes(run, source):
-    assert not summarize([run(source)], must_be_complete=False)[1]
+    assert not summarize([run(source)], 1, must_be_complete=False)[1]
+
+
+def test_background_step_runs_beside_later_steps_until_the_next_one_is_due(tmp_path):
+    def step(title, script, **flags):
+        return Step(title, title, ("sh", "-ec", f"cd {tmp_path}; {script}"), **flags)
+
+    os.mkfifo(tmp_path / "pipe")
+    steps = [
+        step(
+            "reader",
+            "cat pipe; nice; touch done; exit 3",
+            in_background=True,
+            has_low_priority=True,
+        ),
+        step("writer", "echo hello >pipe"),
+        step("later", "test -e done", in_background=True),
+    ]
+    results = run_steps(steps, tmp_path, output := StringIO())
+    assert [result.code for result in results] == [3, 0, 0]
+    assert "=== reader has ended\nhello\n19\n" in output.getvalue()
 
 
 def test_one_junit_report_has_the_tests_of_all_steps(run):
@@ -60,6 +82,7 @@ def test_one_junit_report_has_the_tests_of_all_steps(run):
     assert result.passed == 2
 
 
+@pytest.mark.release
 def test_fresh_seed_that_fails_is_kept_once_and_runs_from_then_on(run):
     source = "@pytest.mark.seeds(2, full=4, fresh=3)\ndef test_a(seed): assert seed != 101"
     assert run(source, "--full", "--fresh-seed=100").passed == 6
@@ -68,6 +91,7 @@ def test_fresh_seed_that_fails_is_kept_once_and_runs_from_then_on(run):
     assert failed_seeds(Path()) == {"test_it.py::test_a": [101]}
 
 
+@pytest.mark.release
 def test_seed_determines_the_examples_of_hypothesis(run):
     source = """
 from hypothesis import given, settings, strategies
