@@ -37,6 +37,7 @@ def create(cluster: Cluster, app: str, key: str, node: str, *flags: str) -> None
     eventually(lambda: cluster.docker("m1", "service", "logs", f"{app}_{key}"), bool)
 
 
+@pytest.mark.release
 def test_logs_of_a_removed_app_have_all_its_services_and_no_others(two: Cluster) -> None:
     create(two, "shop", "web", "m1")
     create(two, "shop", "db", "w1")

@@ -62,6 +62,7 @@ def test_exported_cache_restores_all_stages(
     forget(host, image)
 
 
+@pytest.mark.release
 def test_inline_cache_restores_steps_of_its_image(
     host: Cluster, client: BuildKitClient, context: Path, registry: str
 ) -> None:
@@ -76,6 +77,7 @@ def test_inline_cache_restores_steps_of_its_image(
     assert host.docker("m1", "inspect", "-f", "{{.Id}}", name) == first
 
 
+@pytest.mark.release
 def test_missing_cache_source_and_ignored_export_error_pass(
     client: BuildKitClient, context: Path, registry: str
 ) -> None:

@@ -109,6 +109,7 @@ def test_only_changed_files_are_transferred_again(
     assert sorted(found.split()) == ["new"] + ["old"] * 298
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("who_dies", ["client", "agent"])
 def test_interrupted_transfer_leaves_no_files(
     host: Cluster, client: BuildKitClient, tmp_path: Path, who_dies: str
@@ -141,6 +142,7 @@ def test_interrupted_transfer_leaves_no_files(
     assert host.docker("m1", "run", "--rm", "files:9", "cat", "/all/held") == who_dies
 
 
+@pytest.mark.release
 def test_contexts_are_fetched_from_http_urls(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:

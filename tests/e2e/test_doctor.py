@@ -91,6 +91,7 @@ def test_healthy_host_has_no_problems(cluster: Cluster, doctor: Doctor) -> None:
             assert said[f"{host['address']} is reachable through VXLAN (UDP port 4789)"] == "ok"
 
 
+@pytest.mark.release
 def test_dropping_firewall_chain_is_reported_until_fixed(
     cluster: Cluster, doctor: Doctor
 ) -> None:
@@ -104,6 +105,7 @@ def test_dropping_firewall_chain_is_reported_until_fixed(
     assert problems(doctor()) == []
 
 
+@pytest.mark.release
 def test_forward_drop_with_docker_user_chain_is_no_problem(
     cluster: Cluster, doctor: Doctor
 ) -> None:

@@ -270,6 +270,7 @@ def test_standalone_containers_join_attachable_networks(cluster: Cluster) -> Non
     cluster.docker("m1", "network", "rm", "wide", "shut")
 
 
+@pytest.mark.release
 def test_links_provide_names_and_environment_variables(host: Cluster) -> None:
     run(host, "db", "--expose", "5432", "-e", "MODE=fast")
     run(host, "web", "--link", "db:store")

@@ -37,6 +37,7 @@ def await_down(hosts: MeshCluster, node: str) -> None:
     eventually(lambda: hosts.run("m1", *inspect).stdout.strip(), "down".__eq__)
 
 
+@pytest.mark.release
 def test_reinstalled_host_gets_the_labels_of_its_node() -> None:
     with running(1, 1) as hosts, ssh_hosts(hosts.plan) as laptop:
         assert not hosts.run_shoal("m1", "node", "label", "w1", "disk=ssd").returncode

@@ -66,6 +66,7 @@ def test_names_ports_and_large_transfers_work_between_every_pair(sealed: Traffic
         sealed.large_file(client, server, megabytes=1)
 
 
+@pytest.mark.release
 def test_https_works_between_every_pair(sealed: Traffic, tmp_path: Path) -> None:
     with sealed.ingress(tool("traefik"), tmp_path / "ca.pem"):
         for client, server in PAIRS:

@@ -199,6 +199,7 @@ def test_manually_deleted_network_device_is_recreated(net: Cluster, kind: str) -
         )  # fmt: skip
 
 
+@pytest.mark.release
 def test_connections_and_dns_survive_killed_agents(net: Cluster) -> None:
     """A virtual IP connection stays open; a DNS query waits for the new agent."""
     vip = vip_of(net, "peer", "back")

@@ -209,6 +209,7 @@ def test_adding_read_only_frees_replicas_from_a_lost_node(tmp_path: Path) -> Non
         own.sandbox("down")
 
 
+@pytest.mark.release
 def test_data_of_a_stopped_container_is_copied_into_the_app(
     cluster: Cluster, folder: Folder
 ) -> None:
@@ -236,6 +237,7 @@ def test_data_of_a_stopped_container_is_copied_into_the_app(
     assert folder.run("cat /data/db/rows").split() == ["row", "new"]
 
 
+@pytest.mark.release
 def test_host_alias_of_domain_survives_a_failed_first_deploy(folder: Folder) -> None:
     waiting = service(depends_on={"job": {"condition": "service_completed_successfully"}})
     folder.write(job=service(command=["false"]), web=waiting)

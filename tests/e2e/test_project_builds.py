@@ -168,6 +168,7 @@ def test_cancelled_build_stops_on_the_host(
     )
 
 
+@pytest.mark.release
 def test_cache_exports_to_private_registry_and_local_directory(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:

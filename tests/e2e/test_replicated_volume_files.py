@@ -105,6 +105,7 @@ def test_docker_commands_reach_the_files_on_the_primary_and_never_delete_a_copy(
     assert attic.holders() == list(WORKERS)
 
 
+@pytest.mark.release
 def test_agent_responds_while_the_volume_is_stalled(cluster: Cluster, attic: Attic) -> None:
     primary, _ = attic.copies()
     container = attic.container()[1]

@@ -64,6 +64,7 @@ def test_secrets_and_configs_are_in_memory_files_on_the_tasks_node(cluster: Clus
         assert found.stdout == ""
 
 
+@pytest.mark.release
 def test_secrets_survive_agent_restart(cluster: Cluster) -> None:
     container = container_of(cluster, "keeps")
     old = cluster.pids("w1")["agent"]

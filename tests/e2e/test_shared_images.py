@@ -125,6 +125,7 @@ def test_manager_relays_an_image_between_workers(cluster: Cluster, tmp_path: Pat
     cluster.docker("m1", "service", "rm", "relayed", "behind")
 
 
+@pytest.mark.release
 def test_layer_shared_with_another_image_is_fetched_from_a_peer(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -145,6 +146,7 @@ def test_layer_shared_with_another_image_is_fetched_from_a_peer(
     cluster.docker("w1", "rmi", first)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("by_digest", [False, True])
 def test_update_downloads_no_layer_after_docker_pull(
     cluster: Cluster, tmp_path: Path, by_digest: bool

@@ -185,6 +185,7 @@ def test_invalid_rotated_and_foreign_join_tokens_are_rejected(two: Cluster) -> N
     eventually(lambda: two.node_state("m1", "w1"), lambda state: state == "Ready")
 
 
+@pytest.mark.release
 def test_two_managers_join_at_once(two: Cluster) -> None:
     set_roles(two, m2=None, m3=None)
     manager = token(two, "manager")

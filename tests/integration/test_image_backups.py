@@ -189,6 +189,7 @@ async def running(work: Path) -> AsyncIterator[Cluster]:
         yield cluster
 
 
+@pytest.mark.release
 async def test_lost_image_returns_after_a_backup_that_could_not_read_it(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         node = cluster.node

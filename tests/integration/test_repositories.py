@@ -176,6 +176,7 @@ async def test_full_destination_ends_the_backup_with_its_cause(folder: Path, tmp
     assert files_in(folder) == before
 
 
+@pytest.mark.release
 async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
     folder: Path, tmp_path: Path
 ) -> None:
@@ -193,6 +194,7 @@ async def test_wrong_passphrase_changes_nothing_and_a_new_one_replaces_the_old(
     assert sorted(users) == ["root", "shoal-node"]
 
 
+@pytest.mark.release
 async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
     folder: Path, tmp_path: Path
 ) -> None:

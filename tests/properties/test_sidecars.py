@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
@@ -26,6 +27,7 @@ def force_update(world: World, name: str) -> None:
     world.put(replace(service, spec=spec, spec_version=version, update_status=None))
 
 
+@pytest.mark.release
 @settings(PROFILE, max_examples=40)
 @given(
     configs=st.tuples(updates, updates, updates),

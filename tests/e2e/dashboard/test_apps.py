@@ -107,6 +107,7 @@ def test_app_is_created_from_an_image_stopped_started_and_removed(
         remove_if_present(cluster, workloads, "napper")
 
 
+@pytest.mark.release
 def test_variables_and_secrets_reach_a_one_off_command(
     cluster: Cluster,
     workloads: Workloads,

@@ -106,6 +106,7 @@ def test_resource_lists_show_users_and_remove_only_unused_resources(
         assert "disused" not in cluster.docker("m1" if of_cluster else "w1", kind, "ls")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "command",
     [

@@ -95,6 +95,7 @@ def test_logs_follow_search_and_jump_to_a_time(
     assert not dashboard.overflows()
 
 
+@pytest.mark.release
 def test_task_pages_show_charts_stats_shell_and_files(
     cluster: Cluster, task: str, dashboard: Dashboard
 ) -> None:

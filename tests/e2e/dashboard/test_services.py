@@ -68,6 +68,7 @@ def test_service_is_found_scaled_restarted_and_removed(
     expect(dashboard.row("keyed")).to_have_count(0)
 
 
+@pytest.mark.release
 def test_shortcuts_pause_resume_and_roll_back_a_rollout(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
@@ -89,6 +90,7 @@ def test_shortcuts_pause_resume_and_roll_back_a_rollout(
     expect(rollout).to_have_count(0)
 
 
+@pytest.mark.release
 def test_edit_is_reviewed_before_applying_and_any_version_can_be_restored(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:
@@ -184,6 +186,7 @@ def test_table_of_a_thousand_tasks_renders_only_visible_rows(
     expect(table.get_by_role("link")).to_have_text(["many.777"])
 
 
+@pytest.mark.release
 def test_scaling_a_database_shows_the_risk_first(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:

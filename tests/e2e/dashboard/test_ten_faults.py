@@ -91,6 +91,7 @@ def test_port_conflict_is_reported_and_fixed(
         cluster.docker("m1", "rm", "-f", holder)
 
 
+@pytest.mark.release
 def test_wrong_secret_is_reported_and_fixed(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:
@@ -109,6 +110,7 @@ def test_wrong_secret_is_reported_and_fixed(
         cluster.run("m1", "secret", "rm", "pin", "pin-v2")
 
 
+@pytest.mark.release
 def test_crash_loop_is_reported_and_fixed(workloads: Workloads, screen: Screen) -> None:
     workloads.create("looping", ON_M1, "--restart-delay=2s", script="seq 30; exit 3")
     problem = screen.await_problem("looping is down: it keeps crashing")
@@ -117,6 +119,7 @@ def test_crash_loop_is_reported_and_fixed(workloads: Workloads, screen: Screen) 
     screen.await_healthy("looping")
 
 
+@pytest.mark.release
 def test_stuck_rollout_is_reported_and_rolled_back(
     cluster: Cluster, workloads: Workloads, screen: Screen
 ) -> None:

@@ -22,6 +22,7 @@ def set_delay(dashboard: Dashboard, delay: str) -> None:
     dashboard.submit()
 
 
+@pytest.mark.release
 def test_alerts_channels_and_silences_are_managed_on_a_phone(
     cluster: Cluster, workloads: Workloads, dashboard: Dashboard
 ) -> None:

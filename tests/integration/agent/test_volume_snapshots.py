@@ -102,6 +102,7 @@ async def test_owners_modes_links_attributes_holes_and_odd_names_survive(restic,
     assert (restored / "disk").stat().st_blocks * 512 < 2 << 20
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("kind", "own", "others"),
     [
@@ -135,6 +136,7 @@ async def test_other_files_are_saved_without_those_of_the_database(
     assert await snapshots.content_of(restic, saved.snapshot_id) == content
 
 
+@pytest.mark.release
 async def test_files_that_vanish_during_a_backup_do_not_fail_it(restic, volume):
     """The files after a large one are deleted once restic has opened that one."""
     (volume / "a").mkdir()

@@ -110,6 +110,7 @@ async def test_full_store_lets_an_app_scale_down(app):
     assert (await scale(app, web=1)).succeeded
 
 
+@pytest.mark.release
 @with_app
 async def test_many_large_versions_fail_together(app):
     large = {"image": "api", "environment": {f"TEXT{n}": "${TEXT}" for n in range(10)}}

@@ -94,6 +94,7 @@ async def test_pushed_image_can_be_pulled_again(store: ImageStore, registry: str
     assert (await store.pull(f"{name}:1", AUTH)).id == loaded.image.id
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("moods", [[502, 504], [0, 0], [503, 0]])
 async def test_layer_upload_is_retried_after_temporary_errors(
     store: ImageStore, registry: str, moods: list[int]

@@ -194,6 +194,7 @@ async def test_tasks_reach_each_other_without_plaintext_on_the_link(sealed: Seal
     assert "mtu 1390" in in_task(one, "ip", "link", "show", "eth0")
 
 
+@pytest.mark.release
 async def test_unresponsive_peer_is_logged_once(sealed: Sealed) -> None:
     def told(logs: Sequence[Mapping[str, Any]], of: str) -> list[str]:
         return [str(entry["address"]) for entry in logs if entry["event"].startswith(of)]
@@ -291,6 +292,7 @@ async def test_no_plaintext_is_sent_when_the_tunnel_is_missing(sealed: Sealed) -
                 await sealed.hosts["a"].repair()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "damage",
     [

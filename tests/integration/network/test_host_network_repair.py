@@ -181,6 +181,7 @@ def _switch(name: str) -> str:
     return in_host("a", "sysctl", "-n", name).strip()
 
 
+@pytest.mark.release
 async def test_hundred_containers_leak_no_links_rules_or_descriptors(
     networks: Networks,
 ) -> None:

@@ -407,6 +407,7 @@ async def test_egress_uses_configured_source_address(host: HostNetwork) -> None:
         assert await ask(two.netns_path, ADDRESSES[OUTSIDE], 81) == ("far", ADDRESSES["a"])
 
 
+@pytest.mark.release
 async def test_fifty_removed_networks_leave_no_links_routes_or_rules(host: HostNetwork) -> None:
     def there() -> tuple[str, ...]:
         shown = ("ip -br link", "ip route", "ip -6 route", "ip rule")

@@ -101,6 +101,7 @@ async def test_relay_carries_containers_traffic_as_ciphertext(mesh: MeshHosts) -
     assert not on_wire.holds(b"still here")
 
 
+@pytest.mark.release
 async def test_guards_close_ports_to_outsiders_and_containers(mesh: MeshHosts) -> None:
     set_bridge_filter("b", "1")
     container = (await mesh["b"].network.attach("container", ON_BRIDGE)).netns_path
@@ -152,6 +153,7 @@ async def test_guards_close_ports_to_outsiders_and_containers(mesh: MeshHosts) -
         await eventually(lambda: mesh["a"].run(shown).split() == [mesh["b"].public_key])
 
 
+@pytest.mark.release
 async def test_device_outlives_the_agent_and_returns_after_damage(mesh: MeshHosts) -> None:
     a, b = mesh["a"], mesh["b"]
     assert b.files.key_path.stat().st_mode & 0o777 == 0o600

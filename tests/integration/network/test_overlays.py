@@ -288,6 +288,7 @@ async def test_networks_unknown_after_a_restart_are_left_alone(
         await opened.close()
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "damage",
     [

@@ -72,6 +72,7 @@ def build(root: Path, target: str) -> list[str]:
     return install_wheel(wheel, "arm64", root / target).split()
 
 
+@pytest.mark.release
 def test_newer_library_reaches_the_package_only_after_a_refresh(lock, index, tmp_path):
     first = build(tmp_path, "first")
     publish(tmp_path, "web", "1.1", needs="parser")

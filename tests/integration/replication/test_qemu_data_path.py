@@ -82,6 +82,7 @@ async def test_random_data_reads_back_from_the_other_copy(
     assert [content == data for content in b.files().values()] == [True]
 
 
+@pytest.mark.release
 async def test_images_are_equal_after_catch_ups_and_snapshots_under_load(
     nodes: Nodes, rounds: int
 ) -> None:
@@ -124,6 +125,7 @@ async def test_catch_up_sends_only_what_was_written_since_the_checkpoint(nodes: 
     assert CHUNK <= json.loads(event)["data"]["len"] < 4 * CHUNK
 
 
+@pytest.mark.release
 async def test_cancelled_operations_can_be_repeated(nodes: Nodes, rounds: int) -> None:
     a, b = nodes
     await a.copy.create(SIZE)

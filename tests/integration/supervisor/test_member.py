@@ -196,6 +196,7 @@ async def test_lost_quorum_is_recovered_and_other_member_rejoins(
         assert await read(two, b"k") == b"1"
 
 
+@pytest.mark.release
 async def test_members_agree_after_a_recovery_that_follows_a_power_cut(
     tmp_path: Path, hosts: ExitStack
 ) -> None:

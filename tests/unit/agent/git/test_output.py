@@ -1,5 +1,7 @@
 """What the leader gets of a git job's output."""
 
+import pytest
+
 from agent.git.output import JobOutput
 from agent.runtime.runtime import STDERR, STDOUT
 from shoal.common.clock import SystemClock
@@ -26,6 +28,7 @@ def test_lines_are_printable_and_masked_across_chunks():
     assert result.message == "no; xxxxx\\x07"
 
 
+@pytest.mark.release
 def test_long_log_keeps_its_beginning_and_its_end():
     output = new_output()
     for _ in range(300):

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -87,6 +88,7 @@ def _deleted(change: VipChange) -> list[tuple[VipState, int, int]]:
     return gone
 
 
+@pytest.mark.release
 @given(st.lists(states, max_size=6))
 def test_any_sequence_of_changes_reaches_desired_backends(
     path: list[dict[str, Backends]],

@@ -3,6 +3,8 @@
 import asyncio
 from typing import Any
 
+import pytest
+
 from manager.apps.files.drift import drift_of
 from manager.apps.files.edits import converted
 from manager.apps.intents.edit import edit_intent
@@ -103,6 +105,7 @@ async def test_changed_job_runs_again_and_restart_makes_it_a_service(
     assert not (await cluster.deploy(project(seed="once"))).changed
 
 
+@pytest.mark.release
 @simulated
 async def test_existing_or_restart_always_services_do_not_become_jobs(
     cluster: AppCluster,

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
@@ -69,6 +71,7 @@ async def test_unchanged_deploy_of_a_spread_app_restarts_nothing(shop: AppCluste
     assert shop.running("web") == before
 
 
+@pytest.mark.release
 @simulated
 async def test_nothing_moves_while_another_service_rolls_out(shop: AppCluster) -> None:
     await deploy_on_one_node(shop, SHOP)

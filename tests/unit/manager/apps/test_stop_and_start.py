@@ -270,6 +270,7 @@ async def test_old_manager_is_named_because_it_would_ignore_a_stop(cluster):
         await require_new_managers(cluster.memory, cluster.answer, Capability.APP_STOP)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("command", "names", "options", "ended"),
     [

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from tests.unit.manager.apps.app_cluster import EXIT, AppCluster, after, project, simulated
 
 
@@ -133,6 +135,7 @@ async def test_deploy_survives_short_store_outage_and_resumes_after_long(
     assert shop.versions() == {1: "deployed", 2: "deployed"}
 
 
+@pytest.mark.release
 @simulated
 async def test_hanging_post_start_hook_is_reported(shop: AppCluster) -> None:
     web = {"image": "hung", "post_start": [{"command": ["serve"]}]}
@@ -172,6 +175,7 @@ async def test_node_too_old_for_option_is_reported(shop: AppCluster) -> None:
     assert "too old for shoal.run.publish: upgrade it" in failure.message
 
 
+@pytest.mark.release
 @simulated
 async def test_old_task_stops_with_its_own_grace_period(shop: AppCluster) -> None:
     old = {"image": "lingering", "stop_grace_period": "10m"}

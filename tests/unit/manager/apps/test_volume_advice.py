@@ -3,6 +3,7 @@
 import asyncio
 import shlex
 
+import pytest
 from msgspec.structs import replace
 
 from manager.apps.specs.drain_risks import drain_risks
@@ -107,6 +108,7 @@ async def test_deploy_waits_while_the_copies_of_a_volume_are_created(shop: AppCl
     assert [f.message for f in (await deploy_replicated(shop, 200)).failures] == []
 
 
+@pytest.mark.release
 @simulated
 async def test_deploy_fails_if_the_copies_are_never_created(shop: AppCluster) -> None:
     (failure,) = (await deploy_replicated(shop, None)).failures

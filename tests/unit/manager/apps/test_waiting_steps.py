@@ -60,6 +60,7 @@ def planned_phase(shop):
     return next(state.phase for step, state in steps if step.spec.name == "shop_web")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("then", [nothing, scale, restart])
 @pytest.mark.parametrize("command", ["rollback", "update"])
 def test_waiting_deploy_keeps_a_clients_return_to_an_earlier_spec(command, then):

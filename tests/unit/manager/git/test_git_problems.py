@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from shoal.model.git.jobs import Failed
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.objects import TaskStatus
@@ -11,6 +13,7 @@ from tests.unit.manager.apps.canary_cluster import web
 from tests.unit.manager.git.git_cluster import UNREACHED, GitCluster, deployed, with_git
 
 
+@pytest.mark.release
 @with_git
 async def test_failed_commit_is_one_problem_and_waits_for_sync(cluster: GitCluster) -> None:
     await deployed(cluster, Refresh="@hourly")

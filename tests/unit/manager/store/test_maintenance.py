@@ -185,6 +185,7 @@ async def moved(log: RaftLog, store: Grown) -> bool:
     return store.entries > 0
 
 
+@pytest.mark.release
 async def test_raft_log_is_advanced_when_etcd_memory_grows() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)
@@ -202,6 +203,7 @@ async def test_raft_log_is_advanced_when_etcd_memory_grows() -> None:
         assert made.etcd.state.revision == before
 
 
+@pytest.mark.release
 async def test_raft_log_is_advanced_again_after_etcd_restarts() -> None:
     async with simulated_store() as made:
         store = Grown(made.etcd)

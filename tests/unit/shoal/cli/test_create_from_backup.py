@@ -49,6 +49,7 @@ def read(*words) -> from_backup.Backup:
     return asyncio.run(from_backup.read_backup(arguments))
 
 
+@pytest.mark.release
 def test_scheduled_file_gives_its_place_and_the_time_is_for_the_volumes(place):
     backup = read("--from", place / NAME, "--at", "2020-01-02 03:00 UTC")
     assert (backup.facts.cluster_id, backup.facts.subnets) == ("a" * 25, ("10.31.0.0/16",))

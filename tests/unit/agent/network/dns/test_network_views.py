@@ -1,6 +1,7 @@
 """Unchanged parts of a view are used again, and the result is the same as a new view."""
 
 import msgspec
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -73,6 +74,7 @@ def assigned(
     )
 
 
+@pytest.mark.release
 @given(
     st.lists(st.builds(assigned, networks_there, services_there, endpoints_there), max_size=5)
 )

@@ -1,4 +1,5 @@
 import msgspec
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -219,6 +220,7 @@ def _drafted(view: Tables) -> dict[str, dict[int, int]]:
     return {key: dict(draft.network_use(NetworkID(key)).taken) for key in "ab"}
 
 
+@pytest.mark.release
 def test_allocation_handles_five_thousand_tasks_on_one_network() -> None:
     count = 5000
     web = service("web", "a")

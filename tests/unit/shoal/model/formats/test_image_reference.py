@@ -86,6 +86,7 @@ _references = st.builds(
 )
 
 
+@pytest.mark.release
 @given(_references)
 def test_full_and_familiar_forms_round_trip(reference: Reference) -> None:
     assert parse_reference(reference.full) == reference
