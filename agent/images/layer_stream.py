@@ -126,13 +126,25 @@ class Member(tarfile.TarInfo):
     def frombuf(  # type: ignore[explicit-override]  # `override` is no part of 3.11's typing
         cls, buf: bytes | bytearray, encoding: str, errors: str
     ) -> "Member":
-        """Parse a header. A plain one is matched at once: tarfile takes five times as long.
+        return cls._from_plain(buf, encoding, errors) or super().frombuf(buf, encoding, errors)
+
+    @classmethod
+    def _frombuf(
+        cls, buf: bytes | bytearray, encoding: str, errors: str, **options: bool
+    ) -> "Member":
+        """Newer Pythons, also Debian 13's, call this instead of `frombuf`."""
+        member = cls._from_plain(buf, encoding, errors)
+        return member or super()._frombuf(buf, encoding, errors, **options)  # type: ignore[misc]
+
+    @classmethod
+    def _from_plain(cls, buf: bytes | bytearray, encoding: str, errors: str) -> "Member | None":
+        """Parse a plain header in one match; tarfile takes five times as long.
 
         That leaves out the names of owner and group, which unpacking does not use.
         """
         plain = _PLAIN_HEADER.fullmatch(buf)
         if plain is None:
-            return super().frombuf(buf, encoding, errors)
+            return None
         name, mode, uid, gid, size, mtime, checksum, kind, link, prefix = plain.groups()
         # The low half of an Adler-32 is the sum of the bytes, modulo more than 256 can reach.
         halves = (
@@ -140,7 +152,7 @@ class Member(tarfile.TarInfo):
             zlib.adler32(buf[256:], 0),
         )
         if int(checksum, 8) != (halves[0] & 0xFFFF) + (halves[1] & 0xFFFF):
-            return super().frombuf(buf, encoding, errors)
+            return None
         member = cls(name.partition(b"\0")[0].decode(encoding, errors))
         member.mode, member.uid, member.gid = int(mode, 8), int(uid, 8), int(gid, 8)
         member.size, member.mtime, member.type = int(size, 8), int(mtime, 8), kind

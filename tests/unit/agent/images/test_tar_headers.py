@@ -57,8 +57,49 @@ def test_plain_header_is_read_without_tarfiles_parser(
     high = b"\xff" * 172
     headers = plain, with_checksum(high[:100] + plain[100:157] + high + devices + high[:167])
     expected = [parsed(tarfile.TarInfo, header) for header in headers]
-    monkeypatch.delattr(tarfile.TarInfo, "frombuf")
+    monkeypatch.delattr(tarfile, "calc_chksums")  # only tarfile's parser calls it
     assert [parsed(Member, header) for header in headers] == expected
+
+
+def archive_of(names: list[str], form: int) -> bytes:
+    return b"".join(tarfile.TarInfo(name).tobuf(form) for name in names) + bytes(1024)
+
+
+def opened(archive: bytes) -> tarfile.TarFile:
+    return tarfile.open(fileobj=io.BytesIO(archive), mode="r:", tarinfo=Member)
+
+
+@pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
+def test_archive_of_plain_headers_is_read_without_tarfiles_parser(
+    monkeypatch: pytest.MonkeyPatch, form: int
+) -> None:
+    names = ["short", "long" * 50]
+    archive = archive_of(names, form)
+    monkeypatch.delattr(tarfile, "calc_chksums")
+    with opened(archive) as file:
+        assert file.getnames() == names
+
+
+@pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
+def test_oversized_extended_header_is_refused(form: int) -> None:
+    with pytest.raises(Refused, match=r"has a header of \d+ bytes"):
+        opened(archive_of(["n" * (2 << 20)], form))
+
+
+@pytest.mark.parametrize("form", [tarfile.GNU_FORMAT, tarfile.PAX_FORMAT])
+def test_broken_header_after_an_extended_one_is_refused(form: int) -> None:
+    archive = bytearray(archive_of(["short", "long" * 50], form))
+    archive[3 * 512] ^= 1
+    with opened(bytes(archive)) as file, pytest.raises(Refused, match="broken header"):
+        file.getnames()
+
+
+def test_old_file_whose_cut_name_ends_in_a_slash_is_read_as_tarfile_reads_it() -> None:
+    member = tarfile.TarInfo("d" * 99 + "/file")
+    member.type = tarfile.AREGTYPE
+    archive = member.tobuf(tarfile.PAX_FORMAT) + bytes(1024)
+    with opened(archive) as ours, tarfile.open(fileobj=io.BytesIO(archive)) as theirs:
+        assert list(map(described, ours)) == list(map(described, theirs))
 
 
 def contents(file: Any, mode: Any) -> list[Any]:
