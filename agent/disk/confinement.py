@@ -8,6 +8,7 @@ import os
 import posixpath
 import sys
 from collections.abc import Mapping, Sequence
+from importlib.machinery import PathFinder
 from typing import Any, Final
 
 from shoal.common.linux import libc
@@ -35,7 +36,8 @@ def confine(
     """
     libc.die_with_parent()
     "".encode("idna")  # loads the codecs while they are within reach
-    sys.path.clear()  # in the new root, these paths would hold the user's code
+    # In the new root, `sys.path` and the directories of packages would hold the user's code.
+    sys.meta_path.remove(PathFinder)
     libc.unshare(libc.CLONE_NEWNS | namespaces)
     libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
     clones = [
