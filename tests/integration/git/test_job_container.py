@@ -29,9 +29,9 @@ from shoal.model.git.jobs import (
     ScanHostKeys,
 )
 from tests.contract.oci_programs import program, states
+from tests.contract.programs.test_git import over_https, over_ssh, server
 from tests.e2e.cluster import eventually
 from tests.http_receiver import http_receiver
-from tests.integration.git.test_fetch import over_https, over_ssh, server
 
 __all__ = ["program", "server"]
 

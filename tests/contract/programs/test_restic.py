@@ -33,3 +33,11 @@ async def test_error_has_the_exit_status_and_the_message_of_restic(tmp_path: Pat
         await Restic(str(tmp_path / "none"), "key", tmp_path).snapshots()
     assert raised.value.status > 0
     assert "\n" not in str(raised.value)
+
+
+@pytest.mark.release
+async def test_error_of_a_json_command_is_a_plain_sentence(tmp_path: Path) -> None:
+    await Restic(str(tmp_path / "repository"), "key", tmp_path).run("init")
+    with pytest.raises(ResticError) as raised:
+        await Restic(str(tmp_path / "repository"), "other", tmp_path).snapshots()
+    assert str(raised.value) == "restic snapshots failed: wrong password or no key found"

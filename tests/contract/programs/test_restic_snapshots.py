@@ -18,6 +18,8 @@ from shoal.common.backup.restic import Restic
 from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
+from tests.integration.client.ssh_server import write_program
+from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(600)]
 
@@ -158,6 +160,33 @@ async def test_files_that_vanish_during_a_backup_do_not_fail_it(restic, volume):
 
     listed = (await restic.run("ls", saved.snapshot_id)).decode()
     assert "/_data/kept" in listed
+
+
+@pytest.mark.release
+async def test_unreadable_file_fails_the_backup_with_its_name(
+    restic, volume, tmp_path, monkeypatch
+):
+    (volume / "closed").touch(0o000)
+    limited = f"setpriv --bounding-set=-dac_override,-dac_read_search {tool('restic')}"
+    write_program(tmp_path / "bin" / "restic", f'exec {limited} "$@"')
+    monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=os.pathsep)
+    with pytest.raises(FailedPrecondition, match=r"lacks files .*closed \(.*permission denied"):
+        await snapshots.save_files(restic, volume, {})
+
+
+@pytest.mark.release
+async def test_dump_is_summarized_listed_and_read_back(restic):
+    content, tags = os.urandom(100_000), {"image": "a,b:1", "note": "ü = 100%"}
+
+    async def dump():
+        yield content
+
+    saved = await snapshots.save_dump(restic, "dump.sql", dump(), tags)
+
+    assert saved.total_bytes_processed == len(content) <= saved.data_added
+    (listed,) = [s for s in await restic.snapshots() if s.id.startswith(saved.snapshot_id)]
+    assert (listed.paths, listed.tags) == (("/dump.sql",), tags)
+    assert await restic.run("dump", saved.snapshot_id, "/dump.sql") == content
 
 
 async def test_sqlite_database_under_writes_is_consistent_beside_other_files(restic, volume):

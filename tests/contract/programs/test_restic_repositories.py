@@ -28,10 +28,16 @@ from manager.backup.volumes.repository import (
 from manager.backup.volumes.repository_files import RepositoryFiles
 from manager.backup.volumes.repository_server import Permission, RepositoryServer
 from shoal.common.backup.directory import Directory
-from shoal.common.backup.restic import tag_arguments
+from shoal.common.backup.restic import ResticError, tag_arguments
 from shoal.common.clock import SystemClock
 from shoal.model.backup import Destination
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import (
+    Conflict,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 from tests.integration.repository_node import running_node
 from tests.integration.s3_server import KEYS, PREFIX, s3_server
 from tests.tools import tool
@@ -215,6 +221,48 @@ async def test_lock_of_a_killed_restic_is_removed_and_verification_reads_data(
         await repository.verify(turn + 1)
         with pytest.raises(RepositoryDamaged, match="did not pass its check"):
             await repository.verify(turn + VERIFICATION_PARTS)
+
+
+@pytest.mark.release
+async def test_lock_of_a_running_backup_is_a_conflict_and_no_damage(
+    folder: Path, tmp_path: Path
+) -> None:
+    async with opened(tmp_path) as repositories:
+        repository = await repositories.open("data")
+
+        async def slow() -> AsyncIterator[bytes]:
+            yield CONTENT  # more than a pipe holds, so restic has begun to read
+            assert len(await repository.snapshots()) == 1
+            with pytest.raises(Conflict, match="another job has locked"):
+                await repository.prune()
+            with pytest.raises(Conflict, match="another job has locked"):
+                await repository.verify(0)
+
+        await repository.add_file("images.tar", slow(), TAGS)
+        _, added = await repository.snapshots()
+        async with repository.read_file(added, "images.tar") as chunks:
+            assert b"".join([chunk async for chunk in chunks]) == CONTENT
+    assert (added.hostname, added.tags) == ("shoal", TAGS)
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("damage", ["missing", "truncated"])
+async def test_lost_data_fails_a_restore_without_long_retries(
+    folder: Path, tmp_path: Path, damage: str
+) -> None:
+    """Since 0.17, restic retries for 15 minutes unless it takes the response for final."""
+    pack, content = max(files_in(folder / "data").items(), key=lambda item: len(item[1]))
+    pack.unlink()
+    if damage == "truncated":
+        pack.write_bytes(content[:1000])
+    async with (
+        opened(tmp_path) as repositories,
+        running_node(tmp_path / "node") as node,
+        node.restic(await repositories.open("data"), write=False) as restic,
+    ):
+        with pytest.raises(ResticError, match="restic dump failed"):
+            async with asyncio.timeout(120):
+                await restic.run("dump", "latest", "/stdin")
 
 
 async def test_repository_without_config_is_not_initialized_again(folder: Path, tmp_path: Path):

@@ -10,10 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from manager.backup.temporary_etcd import scratch_member
 from manager.membership.etcd_flags import PeerTLS
 from manager.membership.etcd_member import EtcdMember, EtcdMembership
 from manager.store.etcd import EtcdKV, connect
-from manager.store.kv import Put
+from manager.store.kv import OutcomeUnknown, Put
+from shoal.common.host.config import HostConfig
+from shoal.common.host.etcd_known_bugs import find_version
+from shoal.common.host.etcd_programs import choose_etcd
+from shoal.common.host.raft_log_file import read_commit
 from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.model.errors import AlreadyExists, FailedPrecondition, Unavailable
 from shoal.model.ids import ClusterID, NodeID
@@ -243,3 +248,61 @@ async def test_a_restarted_manager_finds_its_member_running(
         await one.member.start()
         with pytest.raises(FailedPrecondition, match="the last manager"):
             await one.group.remove((await one.kv.status()).member, {"node1"})
+
+
+@pytest.mark.release
+async def test_version_metrics_and_raft_log_are_readable(
+    tmp_path: Path, hosts: ExitStack
+) -> None:
+    async with lab(tmp_path, hosts) as made:
+        one = await made.node(1, store_quota="64m")
+        status, config = await one.member.create(), one.running.config
+        assert choose_etcd(config).version == find_version(status.version)[:2]
+        before, _ = read_commit(config.state)
+        for _ in range(20):
+            await write(one, b"k", bytes(10_000))
+        usage = await one.kv.usage()
+        assert usage.quota == 64 << 20
+        assert min(usage.file, usage.data, usage.heap) > 0
+        assert usage.log >= 200_000
+        await one.member.stop(purge_state=False)
+        assert before + 20 <= read_commit(config.state)[0] <= before + 30
+
+
+@pytest.mark.release
+async def test_write_without_a_quorum_is_known_to_have_failed(
+    tmp_path: Path, hosts: ExitStack
+) -> None:
+    async with lab(tmp_path, hosts) as made, asyncio.timeout(60):
+        one, two = [await made.node(number) for number in (1, 2)]
+        await one.member.create()
+        await two.join(one)
+        await two.member.stop(purge_state=False)
+        while (await one.kv.status()).leader:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        with pytest.raises(Unavailable, match="no leader") as raised:
+            await write(one, b"k", b"1")
+        assert not isinstance(raised.value, OutcomeUnknown)
+
+
+@pytest.mark.release
+async def test_recovery_removes_a_learner_that_is_in_a_snapshot(
+    tmp_path: Path, hosts: ExitStack
+) -> None:
+    """https://github.com/etcd-io/etcd/issues/20893."""
+    async with lab(tmp_path, hosts) as made, asyncio.timeout(90):
+        one, two = [await made.node(number) for number in (1, 2)]
+        await one.member.create()
+        await one.group.add_learner("lost", "https://127.0.0.103:21484")
+        await one.member.ensure_snapshot()
+        await one.member.recover()
+        assert [m.name for m in await one.kv.member_list()] == ["node1"]
+        await two.join(one)
+
+
+@pytest.mark.release
+async def test_temporary_member_runs_without_a_tcp_port(tmp_path: Path) -> None:
+    async with scratch_member(HostConfig(state=str(tmp_path))) as kv:
+        assert (await kv.txn((), (Put(b"k", bytes(3 << 20)),))).succeeded
+        assert [m.peer_urls for m in await kv.member_list()] == [("unix://localhost:2380",)]
+    assert not (tmp_path / "scratch").exists()
