@@ -8,7 +8,7 @@ on a manager that is one already; joining managers call it through `MemberAPI`. 
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
@@ -311,7 +311,11 @@ class EtcdMember:
         await self._run(await self._initial(), once=(_FORCE_NEW_CLUSTER,))
         status = await self._wait_for_status(lambda status: status.leader == status.member)
         members = await self._kv.member_list()
-        if members[0].peer_urls != (self._url,):
+        for learner in (member for member in members if member.is_learner):
+            # Before 3.5.25, etcd keeps a learner that is in its snapshot.
+            with suppress(NotFound):
+                await self._kv.member_remove(learner.id)
+        if any(m.id == status.member and m.peer_urls != (self._url,) for m in members):
             await self._kv.member_update(status.member, (self._url,))
         return status
 
