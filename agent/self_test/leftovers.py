@@ -1,7 +1,10 @@
 """Removes what a self-test has created, also if the agent has ended in the middle of it."""
 
+import asyncio
+import shutil
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
@@ -9,6 +12,10 @@ from shoal.model.errors import NotFound
 
 NAME_PREFIX = "shoal-self-test-"
 LABELS = {"io.shoal.self-test": "true"}
+
+
+def files_directory(engine: Engine) -> Path:
+    return engine.run_directory / "self-test"
 
 
 async def remove_test_containers(engine: Engine) -> None:
@@ -20,8 +27,10 @@ async def remove_test_containers(engine: Engine) -> None:
 
 
 async def remove_test_objects(engine: Engine, images: ImageStore) -> None:
-    """Remove the containers, the network and the images."""
+    """Remove the containers, their files, the network and the images."""
     await remove_test_containers(engine)
+    with suppress(FileNotFoundError):
+        await asyncio.to_thread(shutil.rmtree, files_directory(engine))
     for network in engine.networks:
         if network.name.startswith(NAME_PREFIX) and _is_labelled(network.spec.labels):
             with suppress(NotFound):

@@ -3,24 +3,28 @@
 import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
+from pathlib import Path
 
 import msgspec
+from msgspec.structs import replace
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
-from agent.self_test import probe, steps
+from agent.self_test import keepalived, probe, steps
 from agent.self_test.leftovers import (
     LABELS,
     NAME_PREFIX,
+    files_directory,
     remove_test_containers,
     remove_test_objects,
 )
 from agent.self_test.probe_program import GREETING
 from agent.self_test.steps import Step
 from shoal.common.clock import Clock
+from shoal.common.host.keepalived import find_keepalived
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.self_test import SelfTestStep
 from shoal.model.container import ContainerConfig
@@ -67,6 +71,9 @@ class SelfTest:
             features += [steps.NETWORK, steps.PORT]
         if not await self._try_container(steps.START, features):
             await self._find_failing(features)
+        if self._passed(steps.START) and (program := await asyncio.to_thread(find_keepalived)):
+            async with self._step(steps.KEEPALIVED):
+                await self._try_keepalived(program)
 
     async def _find_failing(self, features: Sequence[Step]) -> None:
         """Start a plain container, and add the features one by one."""
@@ -153,9 +160,28 @@ class SelfTest:
                     return msgspec.json.decode(output[STDOUT], type=probe.Report)
         finally:
             await attachment.detach()
+        raise await self._exit_error(container, output[STDERR])
+
+    async def _exit_error(self, container: Container, output: bytes) -> FailedPrecondition:
         code = await self._engine.lifecycle.wait(container)
-        reason = output[STDERR].decode(errors="replace").strip().rpartition("\n")[2]
-        raise FailedPrecondition(f"it exited with status {code}: {reason or 'no output'}")
+        reason = output.decode(errors="replace").strip().rpartition("\n")[2]
+        return FailedPrecondition(f"it exited with status {code}: {reason or 'no output'}")
+
+    async def _try_keepalived(self, program: Path) -> None:
+        await remove_test_containers(self._engine)
+        directory = files_directory(self._engine)
+        spec = await asyncio.to_thread(keepalived.trial_spec, program, directory)
+        request = probe.plain_request(replace(spec, image=self._image), self._name)
+        container = self._engine.find((await self._engine.create(request, self._name))[0])
+        with container.attach_waiter() as attaching:
+            await self._engine.lifecycle.start(container)
+            attachment = await attaching
+        try:
+            if not await keepalived.starts(container):
+                output = b"".join([data async for _, data in attachment])
+                raise await self._exit_error(container, output)
+        finally:
+            await attachment.detach()
 
     def _record(self, report: probe.Report, features: Sequence[Step]) -> None:
         errors = self._errors

@@ -67,5 +67,22 @@ PORT = Step(
     " shows its rules",
 )
 MEMORY = Step("apply a memory limit", MEMORY_REMEDY)
+KEEPALIVED = Step(
+    "run keepalived, which a floating IP needs",
+    "install the distribution's keepalived, 2.2.7 or later, and remove other ones from PATH."
+    " If it does not watch a file, raise the sysctl fs.inotify.max_user_instances",
+)
 
-ALL = (UNPACK, START, OPAQUE, OPTIONS, LABEL, LISTEN, NETWORK, RESOLVE, PORT, MEMORY)
+ALL = (
+    UNPACK,
+    START,
+    OPAQUE,
+    OPTIONS,
+    LABEL,
+    LISTEN,
+    NETWORK,
+    RESOLVE,
+    PORT,
+    MEMORY,
+    KEEPALIVED,
+)

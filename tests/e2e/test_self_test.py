@@ -19,6 +19,7 @@ from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.cli.doctor.self_test import self_test
 from shoal.cli.sandbox import cgroups
 from shoal.common.host.config import HostConfig
+from shoal.common.host.keepalived import find_keepalived
 from shoal.model.api.shoal_routes import HOST_SELF_TEST
 from tests.e2e.cluster import ROOT, Cluster, eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
@@ -153,6 +154,19 @@ def test_failures_inside_the_container_are_warnings(defective, tmp_path):
     assert f"cannot {steps.LISTEN.action}: [Errno 13] Permission denied" in listen.says
     assert f"cannot {steps.RESOLVE.action}" in resolve.says
     assert listen.level is resolve.level is Level.WARNING
+
+
+@pytest.mark.release
+def test_keepalived_that_runs_only_outside_its_container_is_a_warning(defective, tmp_path):
+    (wrapper := tmp_path / "keepalived").write_text(
+        f'#!/bin/sh\nexec {find_keepalived()} "$@"\n'
+    )
+    wrapper.chmod(0o755)
+    with defective(f"PATH={tmp_path}:$PATH") as host:
+        (found,) = failures(host)
+    assert found.says.startswith(f"this host cannot {steps.KEEPALIVED.action}: ")
+    assert "no such file" in found.says.lower()
+    assert not (tmp_path / "run" / "self-test").exists()
 
 
 @pytest.mark.release

@@ -6,17 +6,20 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from shoal.cli.doctor.finding import CheckedHost, Finding, ok, warning
+from shoal.cli.doctor.finding import CheckedHost, Finding, Level, warning
 from shoal.cli.doctor.network import accepts, dropping_chains, drops
+from shoal.cli.doctor.programs import Program, judge
 from shoal.common.host.keepalived import STATE_FILE, files_directory, find_keepalived
 from shoal.model.ingress.floating_ip import INSTALL_COMMAND
 
+_KEEPALIVED = Program("keepalived", ("--version",), (2, 2, 7), "keepalived")
 _VRRP = re.compile(r'"(protocol|l4proto)"\}\}, "right": (\{"set": \[[^\]]*)?(112\b|"vrrp")')
 
 
 def floating_ip(host: CheckedHost) -> Iterable[Finding]:
     program = find_keepalived()
-    yield judge_keepalived(program)
+    version = host.run((str(program), "--version")).output if program else ""
+    yield judge_keepalived(program, version)
     is_used = (files_directory(Path(host.config.run)) / STATE_FILE).exists()
     if is_used and not host.mesh():
         answer = host.run(("nft", "-j", "list", "ruleset"))
@@ -25,13 +28,17 @@ def floating_ip(host: CheckedHost) -> Iterable[Finding]:
             yield from judge_vrrp(objects, host.config.link_prefix)
 
 
-def judge_keepalived(program: Path | None) -> Finding:
+def judge_keepalived(program: Path | None, version: str) -> Finding:
+    """Judge the output of `--version`. The self-test starts the program."""
     if program is None:
         return warning(
             "keepalived is not installed on this host: a floating IP needs it",
             f"`{INSTALL_COMMAND}`",
         )
-    return ok(f"{program} is installed, for a floating IP")
+    finding = judge(_KEEPALIVED, str(program), version)
+    if finding.level is Level.OK:
+        return finding
+    return warning(f"{finding.says}: a floating IP needs it", finding.helps)
 
 
 def judge_vrrp(objects: Sequence[Mapping[str, Any]], instance: str) -> Iterator[Finding]:

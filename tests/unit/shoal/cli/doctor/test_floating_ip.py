@@ -1,5 +1,6 @@
 """The checks for a floating IP."""
 
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,9 +14,21 @@ PROTOCOL = {"payload": {"protocol": "ip", "field": "protocol"}}
 
 
 def test_missing_keepalived_is_a_warning_with_the_command() -> None:
-    finding = judge_keepalived(None)
+    finding = judge_keepalived(None, "")
     assert finding.level is Level.WARNING
     assert "apt-get install" in finding.helps
+
+
+@pytest.mark.parametrize(
+    ("output", "level"),
+    [
+        ("Keepalived v2.2.7 (01/16,2022)\nRunning on Linux 6.1.0", Level.OK),
+        ("Keepalived v2.2.4 (08/21,2021)\nRunning on Linux 6.1.0", Level.WARNING),
+        ("Unable to read build config options file", Level.WARNING),
+    ],
+)
+def test_old_or_broken_keepalived_is_a_warning(output: str, level: Level) -> None:
+    assert judge_keepalived(Path("/usr/sbin/keepalived"), output).level is level
 
 
 @pytest.mark.parametrize(
