@@ -151,6 +151,11 @@ class ClusterAgent:
         """Runs this node's tasks."""
         return self._worker
 
+    @property
+    def is_current(self) -> bool:
+        """Whether this node has a session, and its network and routes are from that session."""
+        return self._session is not None and self._session.has_applied
+
     def state(self) -> NodeView:
         """Return the current state of this node's membership."""
         identity = self._current.get()

@@ -106,7 +106,7 @@ class ClusterAgentFactory:
         )
         worker: Worker = Worker(
             Journal(self._config.state, self._files),
-            self._with_keepalived(proxies, controllers, lambda: worker),
+            self._with_keepalived(proxies, controllers, lambda: agent),
             in_memory_secrets,
             self._cluster_network(host, current.get().node_id),
             Reports(),
@@ -144,16 +144,20 @@ class ClusterAgentFactory:
         )
 
     def _with_keepalived(
-        self, proxies: Proxies, controllers: EngineControllers, worker: Callable[[], Worker]
+        self,
+        proxies: Proxies,
+        controllers: EngineControllers,
+        agent: Callable[[], ClusterAgent],
     ) -> KeepalivedControllers:
         return KeepalivedControllers(
             host=self.floating,
             others=proxies,
             controllers=controllers,
             images=ImageMaker(self._images, self._clock),
-            assignments=lambda: worker().assignments,
-            statuses=lambda: worker().statuses(),
+            assignments=lambda: agent().worker.assignments,
+            statuses=lambda: agent().worker.statuses(),
             is_shutting_down=lambda: self.machine.report().is_shutting_down,
+            is_current=lambda: agent().is_current,
         )
 
     def _volumes(self) -> HostVolumes:

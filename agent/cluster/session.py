@@ -112,6 +112,11 @@ class Session:
         self._end_reason: Exception | None = None
         self._message_received = asyncio.Event()
 
+    @property
+    def has_applied(self) -> bool:
+        """Whether assignments of this session have reached the kernel's network and Traefik."""
+        return self._reported_sequence > 0
+
     def wake(self) -> None:
         """Wake the sender to report a new status or description."""
         self._woken.set()

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from agent.engine.controller import EngineControllers
 from agent.floating_ip.keeper import TICK_SECONDS, Keeper
-from agent.floating_ip.program import prepare_container
+from agent.floating_ip.program import is_outdated, prepare_container
 from agent.floating_ip.state import FloatingHost, State
 from agent.images.new_image import ImageMaker
 from agent.ingress.controller import prioritize
@@ -68,6 +68,7 @@ class KeepalivedControllers(msgspec.Struct, frozen=True, kw_only=True):
     assignments: Callable[[], Assignments]
     statuses: Callable[[], Mapping[TaskID, TaskStatus]]
     is_shutting_down: Callable[[], bool]
+    is_current: Callable[[], bool]
     lock: asyncio.Lock = msgspec.field(default_factory=asyncio.Lock)
 
     def make(self, task: AssignedTask) -> Controller:
@@ -152,7 +153,12 @@ class KeepalivedController:
     def _keep(self, state: State) -> Keeper:
         parts = self._parts
         self._keeper = Keeper(
-            self._host, state, parts.plan, parts.traefik, parts.is_shutting_down
+            self._host,
+            state,
+            parts.plan,
+            parts.traefik,
+            parts.is_shutting_down,
+            parts.is_current,
         )
         return self._keeper
 
@@ -188,6 +194,7 @@ class KeepalivedController:
 
     async def wait(self) -> bool:
         try:
+            await self._end_if_outdated()
             async with self._following():
                 has_ended = await self._engine.wait()
         except Exception:
@@ -197,6 +204,13 @@ class KeepalivedController:
         if has_ended:
             await self._clean_up()
         return has_ended
+
+    async def _end_if_outdated(self) -> None:
+        container = self._engine.find_container()
+        mounts = container.record.host_config.mounts if container else None
+        if await asyncio.to_thread(is_outdated, self._pid(), mounts or ()):
+            await self._engine.shutdown()
+            raise RuntimeFailure("replaced: as Shoal 0.4 started it, it ignores its priority")
 
     async def shutdown(self) -> None:
         async with self._following() as keeper:

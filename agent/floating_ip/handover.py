@@ -7,13 +7,12 @@ learns the previous holder from its last adverts, so this needs neither a manage
 
 from ipaddress import IPv4Address
 
-from agent.floating_ip.election import HOLDER, peers_of, router_id
+from agent.floating_ip.election import HOLDER, VRRP, peers_of, router_id
 from agent.network.link_plan import KernelNames
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import Unavailable
 from shoal.model.ingress.floating_ip import Candidate, FloatingPlan
 
-VRRP = 112
 _SECONDS = 120
 _HOPS = 4
 """The TTL of a packet that was passed on. A node that does not know it drops it."""
@@ -34,8 +33,11 @@ def rules(names: KernelNames, plan: FloatingPlan, own: Candidate, interface: str
             f" timeout {_SECONDS}s; }}"
         )
         advert = f"ip saddr {source} ip protocol {VRRP} @th,8,8 {router_id(plan.address)}"
-        adverts.append(f"{advert} @th,16,8 < {HOLDER} update @{flag} {{ ip protocol }}")
-        adverts.append(f"{advert} @th,16,8 >= {HOLDER} delete @{flag} {{ ip protocol }}")
+        if peer.vrrp_address in plan.down:  # it is outbid, whatever its priority
+            adverts.append(f"{advert} update @{flag} {{ ip protocol }}")
+        else:
+            adverts.append(f"{advert} @th,16,8 < {HOLDER} update @{flag} {{ ip protocol }}")
+            adverts.append(f"{advert} @th,16,8 >= {HOLDER} delete @{flag} {{ ip protocol }}")
         is_set = f"ip protocol & 0 | {VRRP} @{flag}"
         copies.append(f'{is_set} ip ttl set {_HOPS + 1} dup to {lan} device "{interface}"')
         drops.append(f"{is_set} drop")

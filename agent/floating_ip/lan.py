@@ -1,9 +1,12 @@
 """This host's LANs, and the floating IP on them. Blocking."""
 
+import contextlib
 import fcntl
+import os
 import socket
 import struct
 import time
+from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Interface
 
 import msgspec
@@ -20,7 +23,7 @@ from shoal.model.errors import Unavailable
 _ARP = 0x0806
 _ARP_PACKET = struct.Struct("!HHBBH6s4s6s4s")
 _PROBES, _PROBE_SECONDS = 3, 0.3
-_SIOCGIFFLAGS, _IFF_RUNNING = 0x8913, 0x40
+_SIOCGIFFLAGS, _SIOCGIFHWADDR, _IFF_RUNNING = 0x8913, 0x8927, 0x40
 
 
 class Lan(msgspec.Struct, frozen=True):
@@ -49,6 +52,15 @@ def lans(names: KernelNames) -> list[Lan]:
 
 def lan_of(address: str, found: list[Lan]) -> Lan | None:
     return next((lan for lan in found if IPv4Address(address) in lan.own.network), None)
+
+
+def interface_indexes(*addresses: str) -> dict[str, int]:
+    """Return the interfaces of these IP addresses, by name; none if an address is missing."""
+    names = {ip: label.partition(":")[0] for label, ip in labelled_addresses()}
+    try:
+        return {names[ip]: socket.if_nametoindex(names[ip]) for ip in addresses}
+    except (KeyError, OSError):
+        return {}
 
 
 def has_carrier(interface: str) -> bool:
@@ -80,9 +92,18 @@ def who_has(address: str, interface: str) -> str:
                 except TimeoutError:
                     break
                 mac, sender = _ARP_PACKET.unpack(packet)[5:7]
-                if sender == wanted and mac != own:
+                if sender == wanted and mac != own and mac not in _own_macs(link):
                     return str(mac.hex(":"))
     return ""
+
+
+def _own_macs(probe: socket.socket) -> Iterator[bytes]:
+    """A second interface on the same LAN answers for all addresses of this host."""
+    for _, name in socket.if_nameindex():
+        with contextlib.suppress(OSError):  # the interface is gone
+            yield fcntl.ioctl(probe, _SIOCGIFHWADDR, struct.pack("40s", os.fsencode(name)))[
+                18:24
+            ]
 
 
 def remove_floating_ips() -> None:

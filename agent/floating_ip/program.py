@@ -1,6 +1,7 @@
 """The host's keepalived in an empty image: its container, and its processes. Blocking."""
 
 import contextlib
+from collections.abc import Iterable
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from shoal.model.spec.task import ContainerSpec
 
 _PROGRAM = "/keepalived"
 _BUILD_OPTIONS = "keepalived.config-opts"
+_TRACKED = f"{DIRECTORY}/{TRACKED}"
 _VRRP_PID = "run/vrrp.pid"
 _FLAGS = (
     *("--vrrp", "--dont-fork", "--dont-respawn", "--log-console", "--no-syslog"),
@@ -33,7 +35,7 @@ def prepare_container(spec: ContainerSpec, program: Path, directory: Path) -> Co
         read_only_bind(directory / _BUILD_OPTIONS, f"/{_BUILD_OPTIONS}"),
         read_only_bind(directory, DIRECTORY),
         # Since 2.2.8, keepalived ignores a tracked file on a read-only mount.
-        Mount(type="bind", source=str(directory / TRACKED), target=f"{DIRECTORY}/{TRACKED}"),
+        Mount(type="bind", source=str(directory / TRACKED), target=_TRACKED),
         *library_mounts(),
     )
     return replace(spec, command=(_PROGRAM,), args=_FLAGS, mounts=mounts)
@@ -42,6 +44,13 @@ def prepare_container(spec: ContainerSpec, program: Path, directory: Path) -> Co
 def has_started(keepalived: int) -> bool:
     """Whether it has its VRRP process; until then, it ignores a request to reload."""
     return Path(f"/proc/{keepalived}/root/{_VRRP_PID}").exists()
+
+
+def is_outdated(keepalived: int, mounts: Iterable[Mount]) -> bool:
+    """Whether it ignores its priority, in a container that lacks the writable mount."""
+    if any(mount.target == _TRACKED for mount in mounts):
+        return False
+    return has_started(keepalived) and not watches_priority(keepalived)
 
 
 def watches_priority(keepalived: int) -> bool:

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -26,7 +27,10 @@ _RECENT_SECONDS = 60.0
 
 
 class State(msgspec.Struct, frozen=True, kw_only=True):
-    """What a restarted agent continues with. The times are monotonic."""
+    """What a restarted agent continues with. The times are monotonic.
+
+    See `FloatingReport`; `Peers` for `stale`, and `interface_indexes` for `indexes`.
+    """
 
     task: str
     plan: FloatingPlan
@@ -36,6 +40,11 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     is_apart: bool = False
     changed_at: float
     note: str = ""
+    heard_since: Mapping[str, float] = {}
+    stale: Mapping[str, int] = {}
+    ignores_priority: bool = False
+    rival: str = ""
+    indexes: Mapping[str, int] = {}
 
 
 class KeepalivedFiles:
@@ -137,6 +146,9 @@ class FloatingHost:
             is_apart=state.is_apart,
             seconds=round(monotonic() - state.changed_at, 1),
             note=state.note,
+            heard={peer: round(monotonic() - at, 1) for peer, at in state.heard_since.items()},
+            ignores_priority=state.ignores_priority,
+            rival=state.rival,
         )
 
 

@@ -4,6 +4,7 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec
+from manager.serving import is_down
 from manager.view import View, floating_ip_of, has_mesh, is_shutting_down
 from shoal.model.assignment import Assignments, Payload
 from shoal.model.changes import Event
@@ -78,6 +79,12 @@ def candidates(view: View, address: str) -> list[Node]:
     ]
 
 
+def candidate_of(view: View, node: Node) -> Candidate:
+    """Return the addresses of one of the `candidates`."""
+    lan = node.spec.labels[LAN_LABEL]
+    return Candidate(lan, node.addr if has_mesh(view) and node.addr else lan)
+
+
 def floating_ips_at(view: View, node: Node) -> tuple[str, ...]:
     """Return the floating IP if it may lead to the node's Traefik at any moment."""
     address = floating_ip_of(view)
@@ -98,11 +105,8 @@ def floating_plan(view: View, node: NodeID) -> FloatingPlan:
     is_leaving = is_shutting_down(view, node)
     return FloatingPlan(
         address=address,
-        candidates=tuple(
-            Candidate(lan, one.addr if has_mesh(view) and one.addr else lan)
-            for one in nodes
-            for lan in (one.spec.labels[LAN_LABEL],)
-        ),
+        candidates=tuple(candidate_of(view, one) for one in nodes),
+        down=tuple(candidate_of(view, one).vrrp_address for one in nodes if is_down(one)),
         own=own,
         is_leaving=is_leaving,
         is_restored=is_restored(view),

@@ -4,7 +4,12 @@ from collections.abc import Mapping
 from ipaddress import IPv4Address, IPv4Interface
 
 from manager.capabilities import has_capability
-from manager.ingress.floating_ip.service import address_of, is_restored
+from manager.ingress.floating_ip.service import (
+    address_of,
+    candidate_of,
+    candidates,
+    is_restored,
+)
 from manager.ingress.traefik_service import is_chosen
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down
@@ -24,6 +29,8 @@ from shoal.model.ingress.settings import SETTINGS
 from shoal.model.objects import Node
 from shoal.model.states import Availability
 
+_SILENT = "it does not respond"
+
 
 def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> FloatingIPStatus:
     if (record := view.keyed(FloatingIP, SETTINGS)) is None:
@@ -34,8 +41,9 @@ def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> Flo
             is_paused=awaits_take_over(view),
             is_restored=record.is_restored,
         )
+    heard = _silent_holders(view, record.address, reports)
     nodes = tuple(
-        _node(view, node, record.address, reports.get(node.id))
+        heard.get(node.id) or _node(view, node, record.address, reports.get(node.id))
         for node in sorted(view.nodes(), key=lambda node: node.name)
     )
     holders = tuple(node.name for node in nodes if node.role == Role.HOLDER)
@@ -48,6 +56,22 @@ def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> Flo
     )
 
 
+def _silent_holders(
+    view: View, address: str, reports: Mapping[NodeID, FloatingReport]
+) -> dict[NodeID, FloatingNode]:
+    """Return the nodes without a report whose adverts arrive: keepalived outlives the agent."""
+    found = {}
+    for node in candidates(view, address):
+        source = candidate_of(view, node).vrrp_address
+        heard = [report.heard[source] for report in reports.values() if source in report.heard]
+        if heard and (node.id not in reports or is_down(node)):
+            note = "it is down, and gets no new routes" if is_down(node) else _SILENT
+            found[node.id] = FloatingNode(
+                name=node.name, role=Role.HOLDER, note=note, seconds=max(heard)
+            )
+    return found
+
+
 def _node(view: View, node: Node, address: str, report: FloatingReport | None) -> FloatingNode:
     name = node.name
     if is_down(node):
@@ -55,7 +79,7 @@ def _node(view: View, node: Node, address: str, report: FloatingReport | None) -
     if not has_capability(view, node, Capability.FLOATING_IP):
         return FloatingNode(name=name, role=Role.NONE, note="its version of Shoal is too old")
     if report is None:
-        return FloatingNode(name=name, role=Role.UNKNOWN, note="it does not respond")
+        return FloatingNode(name=name, role=Role.UNKNOWN, note=_SILENT)
     if report.role == Role.NONE:
         note = obstacle(view, node, address, report) or _why_no_task(view, node)
         return FloatingNode(
@@ -73,6 +97,8 @@ def _node(view: View, node: Node, address: str, report: FloatingReport | None) -
         is_apart=report.is_apart,
         hears_holder=report.hears_holder,
         seconds=report.seconds,
+        ignores_priority=report.ignores_priority,
+        rival=report.rival,
     )
 
 

@@ -70,7 +70,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     problems = [
         *cluster.quorum_problems(view, facts),
         *(
-            hosts.lost_host(view, quorum, node, by_host[node.id], facts.now)
+            hosts.lost_host(view, quorum, node, by_host[node.id], facts)
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),

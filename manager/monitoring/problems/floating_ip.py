@@ -1,13 +1,20 @@
-"""Problems of the floating IP: no holder, several, or a node that cannot take part."""
+"""Problems of the floating IP: no holder, several, a stale one, or a node that fails at it."""
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
+from itertools import chain, islice
 
 from msgspec.structs import replace
 
-from manager.ingress.floating_ip.service import address_of, is_restored, keepalived_service
+from manager.ingress.floating_ip.service import (
+    address_of,
+    candidates,
+    is_restored,
+    keepalived_service,
+)
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
+from manager.serving import is_down
 from manager.view import View, floating_ip_of, has_mesh
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ingress.floating_ip import (
@@ -19,7 +26,7 @@ from shoal.model.ingress.floating_ip import (
 )
 from shoal.model.objects import Service
 
-_START = timedelta(seconds=30)
+_START, _SETTLE = timedelta(seconds=30), timedelta(seconds=SETTLE_SECONDS)
 _NAMED = 5
 _ACTIONS = (
     Action(label="Show each node's part", command="shoal ingress status"),
@@ -31,9 +38,6 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
     status = facts.floating_ip
     if not status.is_active or status.address != floating_ip_of(view):
         return
-    settled = [node for node in status.nodes if node.seconds >= SETTLE_SECONDS]
-    holders = [node for node in settled if node.role == Role.HOLDER]
-    waiting = [node for node in settled if node.role == Role.WAITING]
     if status.is_restored:
         resume = Action(label="Resume, if the old cluster is gone", command="shoal ingress on")
         paused = _problem(
@@ -44,7 +48,14 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
             f"It is held by {listed(status.holders) if status.holders else 'no node'}",
         )
         yield replace(paused, actions=(resume, *_ACTIONS[:1]))
-    elif len(holders) > 1:
+    else:  # the first is often the cause of the others
+        found = chain(_of_holders(view, status, facts.now), _of_nodes(view, status))
+        yield from islice(found, 1)
+
+
+def _of_holders(view: View, status: FloatingIPStatus, now: datetime) -> Iterator[Problem]:
+    holders = _settled(status, Role.HOLDER)
+    if len(holders) > 1:
         yield _problem(
             Severity.ERROR,
             f"{_names(holders)} each hold the floating IP {status.address}",
@@ -52,15 +63,53 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
             "They do not receive each other's VRRP packets, so open connections may break",
             _path_advice(view),
         )
-    elif _has_no_holder(view, status, facts.now):
+    if rivalled := [node for node in holders if node.rival]:
+        yield _problem(
+            Severity.ERROR,
+            f"{_names(rivalled)} and another machine each hold the floating IP"
+            f" {status.address}",
+            rivalled,
+            f"The other has the MAC address {rivalled[0].rival}, and gets some of the visitors",
+            "If it is a node that is down or was removed, start Shoal there, or reboot it",
+            "Otherwise give it another address, and take this one out of the DHCP range",
+        )
+    down = {node.name: node.down_since for node in view.nodes() if is_down(node)}
+    if stale := [n for n in holders if (at := down.get(n.name)) and abs(now - at) >= _SETTLE]:
         yield _problem(
             Severity.CRITICAL,
-            f"No node holds the floating IP {status.address}",
-            status.nodes,
-            "Visitors who use it do not reach this cluster",
-            *_notes(status.nodes),
+            f"The floating IP {status.address} is held by {_names(stale)}, which is down",
+            stale,
+            "Its keepalived still runs, but its routes no longer follow deploys and failures",
+            "Another node takes the address once it has Shoal 0.5, a connection to a manager"
+            " of that version, and a working Traefik",
+            *_notes([node for node in status.nodes if node not in stale]),
         )
-    elif apart := [node for node in status.nodes if node.is_apart]:
+    if _has_no_holder(view, status, now):
+        yield _no_holder(view, status)
+
+
+def _no_holder(view: View, status: FloatingIPStatus) -> Problem:
+    subject, effect = "No node", "Visitors who use it do not reach this cluster"
+    down = [node.name for node in candidates(view, status.address) if is_down(node)]
+    if down and not any(node.role == Role.STANDBY for node in status.nodes):
+        subject = "No working node"
+        effect += f", or reach outdated routes if keepalived still runs on {listed(down)}"
+    title = f"{subject} holds the floating IP {status.address}"
+    return _problem(Severity.CRITICAL, title, status.nodes, effect, *_notes(status.nodes))
+
+
+def _of_nodes(view: View, status: FloatingIPStatus) -> Iterator[Problem]:
+    if ignoring := [node for node in status.nodes if node.ignores_priority]:
+        yield _problem(
+            Severity.ERROR,
+            f"keepalived on {_names(ignoring)} ignores its priority for the floating IP"
+            f" {status.address}",
+            ignoring,
+            "The address may stay on a node whose Traefik has failed, or that is drained",
+            "Run `shoal doctor` there. After a fix, restart keepalived with"
+            f" `docker service update --force {FLOATING_SERVICE}`",
+        )
+    if apart := [node for node in status.nodes if node.is_apart]:
         yield _problem(
             Severity.ERROR,
             f"The floating IP {status.address} is not on the LAN of {_names(apart)}",
@@ -69,7 +118,7 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
             " where no visitor arrives",
             "Label the nodes of one LAN, and run `shoal ingress on --node-label KEY=VALUE`",
         )
-    elif waiting and status.holders:
+    if status.holders and (waiting := _settled(status, Role.WAITING)):
         yield _problem(
             Severity.WARNING,
             f"{_names(waiting)} cannot stand by for the floating IP {status.address}",
@@ -77,6 +126,10 @@ def floating_ip_problems(view: View, facts: Facts) -> Iterator[Problem]:
             *_notes(waiting),
             _path_advice(view),
         )
+
+
+def _settled(status: FloatingIPStatus, role: Role) -> list[FloatingNode]:
+    return [n for n in status.nodes if n.role == role and n.seconds >= SETTLE_SECONDS]
 
 
 def is_paused_keepalived(view: View, service: Service) -> bool:

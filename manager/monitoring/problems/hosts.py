@@ -1,7 +1,6 @@
 """Node problems: lost nodes, full disks, ignored limits, and ports used by other programs."""
 
 from collections.abc import Iterator, Sequence
-from datetime import datetime
 from itertools import islice
 from shlex import quote
 
@@ -38,7 +37,7 @@ def bring_back(view: View, node: Node) -> Action:
 
 
 def lost_host(
-    view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], now: datetime
+    view: View, quorum: Quorum, node: Node, troubles: Sequence[Trouble], facts: Facts
 ) -> Problem:
     """Return the problem for a lost node, including the services that it affects."""
     name = node.name
@@ -50,6 +49,8 @@ def lost_host(
     if has_mesh(view):
         cause += ", or it has no path through the mesh"
     outlook = "" if troubles else "No service is waiting for it"
+    if name in facts.floating_ip.holders:
+        outlook = f"It still holds the floating IP {facts.floating_ip.address}, with old routes"
     if node.left:
         state, cause = "has left the cluster", "It stays in the list until it is removed"
     elif node.state is not NodeState.DOWN:
@@ -68,7 +69,7 @@ def lost_host(
         request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
     )
-    recovery = recovery_of(view, (trouble.name for trouble in troubles), now)
+    recovery = recovery_of(view, (trouble.name for trouble in troubles), facts.now)
     others = (trouble for trouble in troubles if trouble.name not in recovery.services)
     by_hand = (first for t in others for first in islice(volume_actions(view, t.task), 1))
     restores = (*recovery.actions, *by_hand)

@@ -66,6 +66,7 @@ class FloatingPlan(msgspec.Struct, frozen=True, kw_only=True):
         is_leaving: the node is shutting down.
         is_restored: only a keepalived that replaces one of this host may start.
         may_keep: a stopping task goes on until another node has taken the address.
+        down: the VRRP addresses of the candidates that are down. They get no new routes.
     """
 
     address: str = ""
@@ -74,6 +75,7 @@ class FloatingPlan(msgspec.Struct, frozen=True, kw_only=True):
     is_leaving: bool = False
     is_restored: bool = False
     may_keep: bool = False
+    down: tuple[str, ...] = ()
 
 
 class Role(StrEnum):
@@ -100,6 +102,9 @@ class FloatingReport(FullJSON, frozen=True, kw_only=True):
         seconds: since `role` or `hears_holder` has changed.
         is_apart: it hears the holder, but its LAN does not have the address.
         note: why this host waits, or would rather not hold the address.
+        heard: the VRRP addresses from which adverts arrive, and for how many seconds.
+        ignores_priority: its keepalived does not use the priority that the agent sets.
+        rival: the MAC address of another machine that has the address while this host holds it.
     """
 
     lan: str = ""
@@ -112,6 +117,9 @@ class FloatingReport(FullJSON, frozen=True, kw_only=True):
     is_apart: bool = False
     seconds: float = 0.0
     note: str = ""
+    heard: Mapping[str, float] = {}
+    ignores_priority: bool = False
+    rival: str = ""
 
 
 class FloatingIPRequest(FullJSON, frozen=True, kw_only=True):
@@ -131,6 +139,8 @@ class FloatingNode(FullJSON, frozen=True, kw_only=True):
     is_apart: bool = False
     hears_holder: bool = False
     seconds: float = 0.0
+    ignores_priority: bool = False
+    rival: str = ""
 
 
 class FloatingIPStatus(FullJSON, frozen=True, kw_only=True):
@@ -140,7 +150,8 @@ class FloatingIPStatus(FullJSON, frozen=True, kw_only=True):
         address: empty if none is set.
         is_active: false while the ingress is off, or `is_paused` until a take-over.
         is_restored: no further keepalived starts until `shoal ingress on`.
-        holders: names of nodes; exactly one, unless something is wrong.
+        holders: names of nodes; exactly one, unless something is wrong. A node that is down or
+            silent is among them if another one receives its adverts.
     """
 
     address: str = ""

@@ -5,6 +5,7 @@ import os
 import secrets
 import signal
 import subprocess
+import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack
 
@@ -12,8 +13,11 @@ import pytest
 from msgspec.structs import replace
 
 from agent.floating_ip import election
-from agent.floating_ip.program import prepare_container, watches_priority
+from agent.floating_ip.adverts import sent_priority
+from agent.floating_ip.lan import who_has
+from agent.floating_ip.program import is_outdated, prepare_container, watches_priority
 from agent.floating_ip.state import KeepalivedFiles
+from agent.network.netns import in_namespace
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.request import ResolvedMount
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
@@ -25,7 +29,7 @@ from tests.contract.busybox import make_bundle, make_request
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(60)]
 
-ADDRESS, LINK = "192.0.2.250", "eth0"
+ADDRESS, LINK = "192.0.2.250", "lan#1"
 CANDIDATES = tuple(Candidate(f"192.0.2.{n}", f"192.0.2.{n}") for n in (1, 2, 3))
 
 
@@ -59,6 +63,9 @@ class Node:
             f"link set {port} up" + ("" if is_alone else " master switch"),
         )
         self.ip("link", "set", "new", "name", LINK, "up")
+        self.add_own_address()
+
+    def add_own_address(self) -> None:
         self.ip("address", "add", f"{self.own.lan_address}/24", "dev", LINK)
 
     def ip(self, *words: str) -> str:
@@ -69,6 +76,15 @@ class Node:
 
     def holds(self) -> bool:
         return ":shoal" in self.ip("-4", "address", "show", "to", ADDRESS)
+
+    def call(self, function, *arguments):
+        with open(f"/run/netns/{self.netns}") as netns, in_namespace(netns.fileno()):
+            return function(*arguments)
+
+    def advertises(self) -> int | None:
+        return self.call(
+            sent_priority, LINK, self.own.vrrp_address, election.router_id(ADDRESS)
+        )
 
     async def start(self, *, is_writable: bool = True) -> None:
         program = find_keepalived()
@@ -145,7 +161,7 @@ async def lan(tmp_path) -> AsyncIterator[Lan]:
         made = Lan(tmp_path, name, runtime, stack)
         yield made
         for node in made.nodes:
-            print(node.log() if node.pid else "")
+            sys.stdout.write(node.log() if node.pid else "")  # shown after a failure
         for container in list(runtime.containers()):
             await runtime.delete(container)
 
@@ -155,6 +171,84 @@ async def test_keepalived_starts_and_follows_its_priority(lan: Lan) -> None:
     waiting = lan.add(Role.WAITING, is_alone=True)
     await lan.start()
     await lan.held_by(first)
+    first.tell(Role.HOLDER)
+    await until(lambda: first.advertises() == election.HOLDER)
     first.tell(Role.HOLDER, is_fit=False)
     await lan.held_by(second)
     assert "MASTER" not in waiting.log()
+
+
+@pytest.mark.release
+async def test_agent_knows_whether_a_container_of_0_4_follows_its_priority(lan: Lan) -> None:
+    """That container has only a read-only mount, and the upgrade reloads its keepalived."""
+    node = lan.add(Role.HOLDER)
+    lan.add(Role.WAITING)  # adverts need a peer that answers ARP
+    node.files.configure(node.text.replace(f"/{election.TRACKED}/", "/"))
+    await node.start(is_writable=False)
+    await lan.held_by(node)
+    follows = node.advertises() == election.HOLDER
+    assert is_outdated(node.pid, ()) is not follows
+    node.files.configure(node.text)
+    await node.reload()
+    node.tell(Role.HOLDER, is_fit=False)
+    await until(lambda: node.advertises() == (election.UNFIT_HOLDER if follows else 1))
+    assert node.log().count("Entering MASTER") == 1
+
+
+@pytest.mark.release
+async def test_priority_is_exact_after_waiting_and_after_reloads(lan: Lan) -> None:
+    node, _ = lan.add(Role.STANDBY), lan.add(Role.WAITING)
+    await lan.start()
+    await lan.held_by(node)
+    node.tell(Role.WAITING)
+    await until(lambda: not node.holds())
+    await node.reload()
+    node.files.set_priority(254)
+    await lan.held_by(node)
+    for _ in range(2):
+        await node.reload()
+        assert node.advertises() == 254
+    node.tell(Role.HOLDER, is_fit=False)
+    await until(lambda: node.advertises() == election.UNFIT_HOLDER)
+
+
+async def remove_the_address(node: Node) -> None:
+    node.ip("address", "delete", f"{ADDRESS}/32", "dev", LINK)
+
+
+async def restart_the_interface(node: Node) -> None:
+    node.ip("address", "flush", "dev", LINK)
+    node.ip("link", "set", LINK, "down")
+    node.ip("link", "set", LINK, "up")
+    node.add_own_address()
+
+
+async def recreate_the_interface(node: Node) -> None:
+    node.ip("link", "delete", LINK)
+    node.plug_in()
+    await node.reload()  # as the agent does when an interface has a new index
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    "event", [remove_the_address, restart_the_interface, recreate_the_interface]
+)
+async def test_address_returns_after_a_network_manager_has_acted(lan: Lan, event) -> None:
+    node, _ = lan.add(Role.HOLDER), lan.add(Role.WAITING)
+    await lan.start()
+    await lan.held_by(node)
+    await event(node)
+    await lan.held_by(node)
+    assert node.advertises() == election.HOLDER
+
+
+@pytest.mark.release
+async def test_holder_with_two_interfaces_on_the_lan_is_not_its_own_rival(lan: Lan) -> None:
+    node, other = lan.add(Role.HOLDER), lan.add(Role.WAITING)
+    ip(lan.name, f"link add spare up master switch type veth peer eth1 netns {node.netns}")
+    node.ip("link", "set", "eth1", "up")
+    await lan.start()
+    await lan.held_by(node)
+    assert node.call(who_has, ADDRESS, LINK) == ""
+    other.ip("address", "add", f"{ADDRESS}/32", "dev", LINK)
+    assert f"ether {node.call(who_has, ADDRESS, LINK)} " in other.ip("link", "show", LINK)

@@ -179,3 +179,19 @@ async def test_sequence_gap_triggers_resync() -> None:
 
     await talking(wire, host, Reports(), test)
     assert host.acted == [["a"], ["a", "b", "c"]]
+
+
+async def test_session_has_applied_only_once_the_network_follows_its_assignments() -> None:
+    wire, host = Wire(), Host()
+    host.network_applied = False
+    host.may.set()
+    session = Session(wire, host, Reports(), NodeReport, lambda _: None, 5)
+    async with asyncio.TaskGroup() as group:
+        running = group.create_task(session.run())
+        wire.assign(1, "a")
+        await until(lambda: bool(host.acted))
+        assert not session.has_applied
+        host.network_applied = True
+        session.wake()
+        await until(lambda: session.has_applied)
+        running.cancel()

@@ -1,5 +1,6 @@
 """Which node VRRP prefers, and the file that keepalived gets."""
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from agent.floating_ip.election import (
     router_id,
 )
 from agent.floating_ip.state import KeepalivedFiles
+from shoal.model.errors import Unavailable
 from shoal.model.ingress.floating_ip import Candidate, FloatingPlan, Role
 from tests.tools import tool
 
@@ -66,10 +68,17 @@ def test_text_in_a_label_cannot_reach_the_file() -> None:
         configuration(odd, Candidate("10.0.0.1", "10.0.0.1"), lan="eth0", vrrp="eth0")
 
 
+@pytest.mark.parametrize("name", ['a"b', "a\\b", "${_PWD}", "a$_PWD"])
+def test_interface_that_cannot_be_quoted_is_refused_with_its_name(name: str) -> None:
+    with pytest.raises(Unavailable, match=f"interface {re.escape(name)}: rename it"):
+        configuration(plan(0), plan(0).candidates[0], lan=name, vrrp="eth0")
+
+
+@pytest.mark.parametrize("name", ["enx001122334455", "lan#1", "a!b", "a{b}'$c", "ääääääa"])
 @pytest.mark.parametrize("count", [1, 3])
-def test_keepalived_accepts_the_file(tmp_path: Path, count: int) -> None:
+def test_keepalived_accepts_the_file(tmp_path: Path, count: int, name: str) -> None:
     wanted = plan(0, count)
-    text = configuration(wanted, wanted.candidates[0], lan="enx001122334455", vrrp="shoal-mesh")
+    text = configuration(wanted, wanted.candidates[0], lan=name, vrrp="shoal-mesh")
     (file := tmp_path / "conf").write_text(text.replace(DIRECTORY, str(tmp_path)))
     KeepalivedFiles(tmp_path).set_priority(100)
     done = subprocess.run(

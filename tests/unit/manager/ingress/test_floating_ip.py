@@ -189,6 +189,8 @@ def report(role: Role, seconds: float = 60, **more: Any) -> FloatingReport:
 
 
 HOLDER, STANDBY = report(Role.HOLDER), report(Role.STANDBY, hears_holder=True)
+HEARS_A = replace(STANDBY, heard={"192.168.1.2": 60})
+DOWN_A = replace(A, state=NodeState.DOWN, down_since=at(500))
 
 
 @pytest.mark.parametrize(
@@ -204,6 +206,10 @@ HOLDER, STANDBY = report(Role.HOLDER), report(Role.STANDBY, hears_holder=True)
         ({"b": report(Role.WAITING)}, "No node holds"),
         ({"a": HOLDER, "b": report(Role.WAITING)}, "host-b cannot stand by"),
         ({"a": HOLDER, "b": replace(STANDBY, is_apart=True)}, "not on the LAN of host-b"),
+        ({"a": HOLDER, "b": replace(STANDBY, ignores_priority=True)}, "host-b ignores its"),
+        ({"a": replace(HOLDER, rival="02:00:00:00:00:01")}, "host-a and another machine"),
+        ({"b": HEARS_A}, None),
+        ({"b": replace(HOLDER, heard=HEARS_A.heard)}, "host-a and host-b each hold"),
     ],
 )
 def test_lasting_lack_or_excess_of_holders_is_a_problem(
@@ -213,6 +219,33 @@ def test_lasting_lack_or_excess_of_holders_is_a_problem(
     facts = Facts(now=at(600), floating_ip=floating_status(view, reports))
     titles = [problem.title for problem in floating_ip_problems(view, facts)]
     assert [title in found for found in titles] == [True] if title else not titles
+
+
+def test_plan_names_the_candidates_that_are_down() -> None:
+    view = tables(RECORD, PROXY, KEEPALIVED, DOWN_A, B, node("c", state=NodeState.DOWN))
+    assert floating_plan(view, B.id).down == ("192.168.1.2",)
+    assert floating_plan(tables(RECORD, PROXY, KEEPALIVED, A, B), B.id).down == ()
+
+
+def problems_with_a_down(reports: Any, seconds: float = 600) -> dict[str, str]:
+    view = tables(RECORD, PROXY, KEEPALIVED, DOWN_A, B)
+    facts = Facts(now=at(seconds), floating_ip=floating_status(view, reports))
+    return {problem.title: problem.reason for problem in diagnose(view, [], facts)}
+
+
+def test_down_node_whose_adverts_arrive_is_the_holder_and_then_a_problem() -> None:
+    reports = {"b": replace(HEARS_A, note="its Traefik does not run")}
+    title = f"The floating IP {ADDRESS} is held by host-a, which is down"
+    early = problems_with_a_down(reports, 502)
+    assert title not in early
+    assert "It still holds the floating IP" in early["Node host-a is down"]
+    assert "host-b: its Traefik does not run" in problems_with_a_down(reports)[title]
+    assert "floating" not in str(problems_with_a_down({"b": HOLDER}))
+
+
+def test_down_node_that_nobody_can_hear_may_still_hold_the_address() -> None:
+    found = problems_with_a_down({"b": ELSEWHERE})
+    assert "still runs on host-a" in found[f"No working node holds the floating IP {ADDRESS}"]
 
 
 async def test_leader_labels_fitting_nodes_and_leaves_nothing_behind() -> None:

@@ -17,4 +17,6 @@ export interface FloatingNode {
   IsApart: boolean;
   HearsHolder: boolean;
   Seconds: number;
+  IgnoresPriority: boolean;
+  Rival: string;
 }
