@@ -1,5 +1,7 @@
 """Builders of an agent's containers for tests, with defaults as in `tests.builders`."""
 
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
@@ -9,6 +11,7 @@ from agent.engine.container import Container
 from agent.engine.records import Record, State, Status
 from agent.plugins.discovery import Location
 from agent.plugins.host import HostPlugins
+from agent.plugins.shares import Shares
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.model.container import ContainerConfig, HostConfig
@@ -47,3 +50,12 @@ def make_plugins(directory: Path) -> HostPlugins:
     )
     locations = [Location(directory / "plugins", fifos=directory / "logging")]
     return HostPlugins(directory, locations, volumes, files, SystemClock())
+
+
+@asynccontextmanager
+async def make_shares(directory: Path) -> AsyncIterator[Shares]:
+    """The shares of a host whose /etc is `directory`, and whose state is below it."""
+    (state := directory / "state").mkdir(exist_ok=True)
+    plugins = make_plugins(state)
+    async with plugins.children:
+        yield Shares(state, plugins.files, plugins.children, plugins.remote_mounts, directory)

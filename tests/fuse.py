@@ -1,8 +1,13 @@
-"""FUSE mounts that hang or are dead."""
+"""FUSE mounts that work, hang or are dead."""
 
 import subprocess
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
+
+from shoal.common.linux.mountinfo import is_mounted
 
 
 def fuse_without_server(directory: Path) -> BinaryIO:
@@ -12,3 +17,20 @@ def fuse_without_server(directory: Path) -> BinaryIO:
     command = ["mount", "-ic", "-t", "fuse", "-o", options, "dead", str(directory)]
     subprocess.run(command, pass_fds=[device.fileno()], check=True)
     return device
+
+
+@contextmanager
+def rclone_mount(remote: Path, point: Path) -> Iterator[subprocess.Popen]:
+    """Serve the directory `remote` at `point` as a share; yield the server."""
+    command = ["rclone", "mount", "--config=/dev/null", "--quiet", "--allow-other"]
+    command += ["--allow-non-empty", "--attr-timeout=0", "--dir-cache-time=0"]
+    with subprocess.Popen([*command, str(remote), str(point)]) as server:
+        try:
+            while not is_mounted(point):
+                assert server.poll() is None, "rclone has not mounted the share"
+                time.sleep(0.02)
+            yield server
+        finally:
+            server.kill()
+            if is_mounted(point):
+                subprocess.run(["umount", "--lazy", "--no-canonicalize", point], check=True)

@@ -29,6 +29,7 @@ from agent.api.packages import PackageHandlers
 from agent.api.plugin_handlers import PluginHandlers
 from agent.api.release import ReleaseHandlers
 from agent.api.remote_containers import ContainerRouter
+from agent.api.shares import ShareHandlers
 from agent.api.start_check import StartCheckHandlers
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
@@ -84,6 +85,7 @@ def build(
         HiddenFileHandlers(engine, images),
         HostAddressHandlers(),
         HostPathHandlers(engine.plugins),
+        ShareHandlers(engine.plugins.shares, gateway),
         StartCheckHandlers(engine.plugins),
         CanaryProbeHandlers(engine),
         tunnels,

@@ -11,6 +11,7 @@ from aiohttp import web
 
 from agent.plugins.host import HostPlugins
 from agent.plugins.remote_mounts import RemoteMounts
+from agent.plugins.shares import BoundPath, ShareNotMounted
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -49,15 +50,23 @@ async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathS
     """Inspect a path; on a remote mount, only test existence, in a subprocess."""
     try:
         async with asyncio.timeout(_SECONDS):
+            await plugins.shares.check([BoundPath(path)])
             if not await run_in_dedicated_thread(partial(remote.hold, path)):
                 return await run_in_dedicated_thread(partial(local_path_state, Path(path)))
             exists = await plugins.children.exists(path)
+            await plugins.shares.remember([path])
             return PathState(
                 kind=PathKind.DIRECTORY if exists else PathKind.MISSING,
                 is_on_network=await run_in_dedicated_thread(
                     lambda: is_network_filesystem(filesystem_at(remote.resolve(path), mounts()))
                 ),
             )
+    except ShareNotMounted as lack:  # the plan must not take the path for a local one
+        return PathState(
+            kind=PathKind.DIRECTORY,
+            is_on_network=lack.share.is_on_network,
+            missing_share=str(lack.share.point),
+        )
     except (TimeoutError, Unavailable):
         return PathState(kind=PathKind.UNKNOWN, error="its file system does not respond")
     except OSError as error:

@@ -40,6 +40,11 @@ class StartCheckHandlers:
             for path, state in states.items()
             if state.kind is PathKind.MISSING
         )
+        found += (
+            f"share {state.missing_share} is not mounted, and a volume binds {path}: mount it"
+            for path, state in states.items()
+            if state.missing_share
+        )
         return call.json(found)
 
 

@@ -7,7 +7,7 @@ Called by `container_start` before each start, and by `execs`.
 import asyncio
 import platform
 import posixpath
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
 from typing import Any
@@ -104,9 +104,18 @@ class BundlePreparer:
     async def mount(self, container: Container) -> None:
         """Mount the container's root, volumes and images; fill new volumes from the image."""
         container.change(mounts=self.volumes.locate(container.record))
+        await self.plugin_mounts.shares.check(self.volumes.host_paths(container.record))
+        await self.remember_shares([container.record])
         root = await self.mount_root(container)
         if container.record.mounts:
             await self._mount_others(container, root)
+
+    async def remember_shares(self, records: Iterable[Record]) -> None:
+        """Expect the shares that containers use, unless those are gone after one run."""
+        lasting = (record for record in records if not record.host_config.auto_remove)
+        await self.plugin_mounts.shares.remember(
+            bound.path for record in lasting for bound in self.volumes.host_paths(record)
+        )
 
     async def _mount_others(self, container: Container, root: Path) -> None:
         await self.volumes.mount(container.record)

@@ -113,7 +113,7 @@ class EngineController:
         await self._task_images.fetch(container_of(self._task))
         await task_volumes.wait_for_replicated(self._engine, self._task)
         await self._seeds.fetch()
-        await self.create(files)
+        await task_volumes.when_shares_are_mounted(self._engine, partial(self.create, files))
         if (container := self.find_container()) is not None:
             await self._seeds.prepare(container)
 
@@ -164,7 +164,8 @@ class EngineController:
             await task_volumes.wait_for_replicated(self._engine, self._task)
         await self._seeds.apply(container)
         try:
-            await self._engine.lifecycle.start(container)
+            start = partial(self._engine.lifecycle.start, container)
+            await task_volumes.when_shares_are_mounted(self._engine, start)
         except ClusterError as error:
             await self._check_owners(container)
             if isinstance(error, Unavailable):

@@ -242,6 +242,7 @@ class Engine:
         await asyncio.to_thread(
             container_remove.delete_orphan_bundles, self._settings.bundles, self.registry
         )
+        await self._preparer.remember_shares(container.record for container in self.registry)
         known = {container.id for container in self.registry}
         await asyncio.to_thread(self._preparer.prepared_mounts.unmount_orphans, known)
         await asyncio.to_thread(monitor_files.restore, directory, known)

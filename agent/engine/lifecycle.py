@@ -22,6 +22,7 @@ from agent.engine.events import EventBus
 from agent.engine.grace_periods import grace_at_shutdown, grace_period
 from agent.engine.health.health_check import ended_health
 from agent.runtime.runtime import Exit, Runtime
+from agent.volumes.sources import ServerMountFailed
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
@@ -302,7 +303,7 @@ class Lifecycle(TaskOwner):
     async def _restart_after(self, container: Container, delay: timedelta) -> bool:
         """Wait, then restart. Returns False if the container was stopped or cannot start.
 
-        Temporary failures (no manager response, no disk space) are retried.
+        Temporary failures (no manager response, no disk space, no file server) are retried.
         """
         attempt: timedelta | None = None
         while True:
@@ -318,7 +319,7 @@ class Lifecycle(TaskOwner):
                     container.change(restart_count=container.record.restart_count + 1)
                 try:
                     await self._launch(container)
-                except (Unavailable, ResourceExhausted) as error:
+                except (Unavailable, ResourceExhausted, ServerMountFailed) as error:
                     attempt = restart_policy.next_retry_delay(attempt)
                     container.change_state(status="restarting", error=str(error))
                     _log.warning("restart delayed", container=container.id, reason=str(error))

@@ -1,13 +1,14 @@
 """Reports task volumes to managers, and checks when a task may use them."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from shlex import quote
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
+from agent.plugins.shares import ShareNotMounted
 from agent.runtime.task_controller import RuntimeFailure
-from agent.task_delays import delayed_by
+from agent.task_delays import delayed_by, report_delay
 from shoal.model.apps.versions import app_of
 from shoal.model.assignment import AssignedTask, AssignedVolumes
 from shoal.model.ids import TaskID
@@ -53,6 +54,21 @@ async def wait_for_replicated(engine: Engine, task: AssignedTask) -> None:
 
     if obstacle():
         await engine.replicated.wait_until(obstacle)
+
+
+async def when_shares_are_mounted(
+    engine: Engine, step: Callable[[], Awaitable[object]]
+) -> None:
+    """Take a step that needs the task's host paths; while it lacks a share, wait for that."""
+    while True:
+        try:
+            await step()
+        except ShareNotMounted as lack:
+            report_delay(lack.delay)
+            await engine.plugins.shares.wait(lack)
+            report_delay("")
+        else:
+            return
 
 
 async def wait_for_adopted(engine: Engine, container: Container) -> None:

@@ -13,6 +13,7 @@ from agent.plugins.mount_children import MountChildren
 from agent.plugins.mounts import PluginMounts
 from agent.plugins.registry import PluginRegistry
 from agent.plugins.remote_mounts import RemoteMounts
+from agent.plugins.shares import Shares
 from agent.plugins.survey import VolumeSurvey
 from agent.plugins.volume_records import VolumeRecords
 from agent.plugins.volumes import PluginVolumes
@@ -47,6 +48,7 @@ class HostPlugins:
         self.registry = PluginRegistry(locations)
         self.records = VolumeRecords(state / "plugin-volumes", files, local)
         self.children = MountChildren()
+        self.shares = Shares(state, files, self.children, self.remote_mounts)
         scopes = {volume.driver: volume.scope for volume in self.records}
         survey = VolumeSurvey(self.registry, scopes, state / "plugin-lists.json", files)
         self.volumes = PluginVolumes(

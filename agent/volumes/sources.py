@@ -21,6 +21,7 @@ from shoal.common.linux import libc
 from shoal.common.linux.programs import run_program
 from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument
+from shoal.model.volumes.local_volumes import is_network_filesystem
 
 MASK = "********"
 _PASSWORD_OPTIONS = frozenset({"pass", "passwd", "password", "password2", "secret"})
@@ -49,6 +50,10 @@ _WITH_MOUNT_CALL = ("env", "LIBMOUNT_FORCE_MOUNT2=always")
 
 Resolve = Callable[[str], str]
 """Returns the address of a host name."""
+
+
+class ServerMountFailed(InvalidArgument):
+    """A file server's share was not mounted. That may pass, as when the network comes up."""
 
 
 class MountSource(msgspec.Struct, frozen=True, kw_only=True):
@@ -101,10 +106,12 @@ def source_of(
 
 def mount(volume: str, options: Mapping[str, str], mountpoint: Path) -> None:
     """Mount a volume's source, or raise InvalidArgument with the command and the reason."""
+    is_on_server = is_network_filesystem(options["type"])
+    failure = ServerMountFailed if is_on_server else InvalidArgument
     try:
         source = source_of(options, address_of)
     except OSError as error:
-        raise InvalidArgument(
+        raise failure(
             f"failed to mount local volume {volume}: error resolving passed in network volume"
             f" address: {error}",
             field="Options",
@@ -112,7 +119,7 @@ def mount(volume: str, options: Mapping[str, str], mountpoint: Path) -> None:
     has_comma = any(",," in option for option in source.options)
     mount_source = _mount_by_kernel if has_comma else _mount_by_program
     if reason := mount_source(source, mountpoint):
-        raise InvalidArgument(
+        raise failure(
             f"failed to mount local volume {volume}: {source}: {reason}", field="Options"
         )
 

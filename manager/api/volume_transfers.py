@@ -32,6 +32,7 @@ class VolumeTransferHandlers:
         shoal_routes.VOLUME_RESTORE,
         shoal_routes.VOLUME_USE,
         shoal_routes.VOLUME_REMOVE,
+        shoal_routes.SHARE_FORGET,
         stream=True,
     )
     async def forward(self, call: Call) -> web.StreamResponse:

@@ -174,6 +174,7 @@ _VOLUME_ROUTES = {
     shoal_routes.VOLUME_REMOVE: _VOLUME,
     shoal_routes.VOLUME_BACKUP: _VOLUME,
     shoal_routes.VOLUME_USE: _VOLUME,
+    shoal_routes.SHARE_FORGET: Example(given={"path": "/nosuch"}, query=("path",)),
 }
 
 _OF_MANAGER = _VOLUME_ROUTES | {

@@ -17,6 +17,7 @@ from agent.engine.mounts.requests import RequestedMount
 from agent.engine.records import MountPoint
 from agent.images.store import ImageStore
 from agent.plugins.host import HostPlugins
+from agent.plugins.shares import BoundPath
 from agent.volumes.local_driver import Volumes
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -102,9 +103,12 @@ class MountPoints:
         self._volumes.release(container)
 
     async def _check(self, requested: RequestedMount) -> None:
-        """Reject a bind whose source is missing and is not to be created."""
+        """Reject a bind whose share is not mounted, or whose source must exist and does not."""
         if requested.type == "bind":
             self._check_propagation(requested)
+            await self.plugins.shares.check(
+                [BoundPath(requested.source, requested.propagation)]
+            )
             if not requested.create_source:
                 await self._provide_source(requested)
 

@@ -39,6 +39,7 @@ class PluginVolumeMounts:
     def __init__(self, plugins: HostPlugins, prepared: PreparedMounts) -> None:
         self._plugins = plugins
         self.children = plugins.children
+        self.shares = plugins.shares
         self.prepared = prepared
 
     async def mount(self, container: Container, root: Path) -> None:

@@ -15,11 +15,14 @@ from weakref import WeakValueDictionary
 
 from msgspec.structs import replace
 
+from agent.engine.mounts import requests
 from agent.engine.records import MountPoint, Record
+from agent.plugins.shares import BoundPath
 from agent.task_delays import mount_deadline
 from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.model.container import BindOptions
 from shoal.model.errors import NotFound
 
 
@@ -39,6 +42,24 @@ class VolumeMounts:
     def names(self, record: Record) -> set[str]:
         """Return the names of the container's volumes that have options."""
         return {volume.name for volume in self._volumes_with_options(record)}
+
+    def host_paths(self, record: Record) -> list[BoundPath]:
+        """Return the paths of the host that the container mounts, also through a volume."""
+        options = requests.bind_options(record.host_config)
+        paths = [
+            BoundPath(
+                mount.source,
+                mount.propagation,
+                is_recursive=not options.get(mount.destination, BindOptions()).non_recursive,
+            )
+            for mount in record.mounts
+            if mount.type == "bind"
+        ]
+        for volume in self._volumes_with_options(record):
+            if volume.is_host_mount and (device := volume.options.get("device", ""))[:1] == "/":
+                is_recursive = "rbind" in volume.options.get("o", "").split(",")
+                paths.append(BoundPath(device, is_recursive=is_recursive))
+        return paths
 
     def locate(self, record: Record) -> tuple[MountPoint, ...]:
         """Return the container's mounts, with the directories that its volumes have now.

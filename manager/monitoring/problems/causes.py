@@ -21,6 +21,7 @@ from shoal.model.resources import reservations_of
 from shoal.model.service_images import image_names
 from shoal.model.sidecars import WAITS_FOR_OWNER
 from shoal.model.states import TaskState
+from shoal.model.volumes.shares import WAITS_FOR_SHARE
 
 _NO_SPACE = re.compile(r"no space left|disk quota exceeded|disk .{0,200}is full", re.IGNORECASE)
 _PORT = re.compile(r"host-mode port (\d+)|:(\d{1,5})\S{0,64} failed: port is already allocated")
@@ -67,6 +68,9 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
     if (not error or may_be_starting) and not task.ended:
         return None
+    if error.startswith(WAITS_FOR_SHARE):
+        summary = f"it {error.partition(', which ')[0]}"
+        return Cause(ProblemKind.CANNOT_START, summary, sentences(f"A task {error}"))
     if any(map(_NO_SPACE.search, (error, *output.logs[-_LAST_WORDS:]))):
         reason = sentences(f"A task could not write: {trouble_of(task)}")
         return Cause(ProblemKind.DISK_FILLING, "a disk is full", reason)

@@ -183,10 +183,8 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
     return await find_volume(client, name, node), ""
 
 
-async def find_volume(
-    client: Client, name: str, node: str, choose: Choice = in_use
-) -> HostVolume:
-    """Locate a volume on `node` or via `choose`; default to the connected node."""
+async def find_node(client: Client, node: str) -> tuple[str, str]:
+    """Return the ID and name of `node`, or of the connected one. A worker's ID is empty."""
     info = await client.get("/info", _Info)
     if not info.swarm.control_available:
         if node not in ("", info.name, info.swarm.node_id):
@@ -194,13 +192,23 @@ async def find_volume(
                 f"{info.name} is not a manager, so it cannot access other nodes' volumes:"
                 f" {ON_A_MANAGER}"
             )
-        return HostVolume(client, name, "", info.name)
-    if node:
-        found = await client.get(f"/nodes/{node}", _Node)
-        return HostVolume(client, name, found.id, found.description.hostname or found.id)
+        return "", info.name
+    if not node:
+        return info.swarm.node_id, info.name
+    found = await client.get(f"/nodes/{node}", _Node)
+    return found.id, found.description.hostname or found.id
+
+
+async def find_volume(
+    client: Client, name: str, node: str, choose: Choice = in_use
+) -> HostVolume:
+    """Locate a volume on `node` or via `choose`; default to the connected node."""
+    identity, hostname = await find_node(client, node)
+    if node or not identity:
+        return HostVolume(client, name, identity, hostname)
     match choose(await places_of(client, name)):
         case []:
-            return HostVolume(client, name, info.swarm.node_id, info.name)
+            return HostVolume(client, name, identity, hostname)
         case [place]:
             return HostVolume(client, name, place.node_id, place.hostname)
         case several:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from multidict import MultiDict
 
 from shoal.cli.apps.targets import volume_name
-from shoal.cli.backup import cluster_volumes, files, replicated_volumes
+from shoal.cli.backup import cluster_volumes, files, replicated_volumes, shares
 from shoal.cli.backup.host_volume import (
     HostVolume,
     find_restore_target,
@@ -76,6 +76,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(use)
     use.set_defaults(action=_use)
     replicated_volumes.add_commands(commands)
+    shares.add_commands(commands)
 
 
 def run(arguments: argparse.Namespace) -> int:

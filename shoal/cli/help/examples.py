@@ -63,6 +63,7 @@ shoal volume move shop_data --to node2
 shoal volume replicate shop/data
 shoal volume replicate shop/data --off
 shoal volume promote shop/data --node node2
+shoal volume forget-share /mnt/nas --node node2
 shoal backup cluster.backup
 shoal backup verify cluster.backup
 shoal backup schedule @hourly --to s3://backups/shoal --volumes

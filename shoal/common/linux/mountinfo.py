@@ -43,19 +43,20 @@ def mounts(text: str | None = None) -> list[Mount]:
         fields = left.split(" ")
         found.append(
             Mount(
-                mount_point=_path(fields[4]),
+                mount_point=unescaped_path(fields[4]),
                 filesystem=filesystem,
                 options=options,
                 propagation=tuple(fields[6:]),
                 device=fields[2],
-                root=_path(fields[3]),
+                root=unescaped_path(fields[3]),
                 is_read_only="ro" in fields[5].split(","),
             )
         )
     return found
 
 
-def _path(field: str) -> Path:
+def unescaped_path(field: str) -> Path:
+    """Return the path in a field of the mount table or of fstab."""
     return Path(_ESCAPED.sub(lambda octal: chr(int(octal[1], 8)), field))
 
 

@@ -30,11 +30,14 @@ class PathState(SwarmJSON, frozen=True, kw_only=True):
     Attributes:
         is_on_network: the path is, or would be created, on a network file system.
         error: why a missing path cannot be created, or why its kind is unknown.
+        missing_share: the mount point of a share that has the path, and is not mounted. The
+            path then counts as a directory.
     """
 
     kind: PathKind
     is_on_network: bool = False
     error: str = ""
+    missing_share: str = ""
 
     @property
     def exists(self) -> bool:

@@ -358,6 +358,7 @@ VOLUME_RESTORE = Route(
     "POST", "/shoal/v1/volume/archive", ADMIN, stream=True, audit="volume restore"
 )
 VOLUME_USE = Route("POST", "/shoal/v1/volume/use", ADMIN)
+SHARE_FORGET = Route("DELETE", "/shoal/v1/share", ADMIN, audit="share forget")
 VOLUME_PLACES = Route("GET", "/shoal/v1/volume/places", ADMIN)
 VOLUME_RESTORE_TARGET = Route("GET", "/shoal/v1/volume/restore-target", ADMIN)
 VOLUME_SEED_STATE = Route("GET", "/shoal/v1/volume/seed", ADMIN, stream=True)

@@ -66,6 +66,19 @@ def crowding_warnings(needs: Sequence[PathNeed]) -> list[str]:
     return warnings
 
 
+def share_warnings(view: View, needs: Sequence[PathNeed]) -> Iterator[str]:
+    """Warn about host paths in shares that are not mounted."""
+    for need in needs:
+        states = {node: need.states[node] for node in need.member.allowed & need.states.keys()}
+        for share in sorted({state.missing_share for state in states.values()} - {""}):
+            nodes = [node for node, state in states.items() if state.missing_share == share]
+            yield (
+                f"service {short_name(need.member.spec)}: {need.path} is in the share {share},"
+                f" which is not mounted on {node_names(view, nodes)}. Tasks there wait until"
+                " it is"
+            )
+
+
 def _notice(link: Link, home: str, inside: str, apart: str, *, is_cluster: bool) -> str:
     if link.reason is Reason.SOCKET:
         text = "the app mounts the Docker socket, which shows the containers of one node"

@@ -10,7 +10,7 @@ from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.member_notices import MemberReport
 from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
-from manager.apps.plan.placement.notices import crowding_warnings, group_notices
+from manager.apps.plan.placement.notices import crowding_warnings, group_notices, share_warnings
 from manager.apps.plan.placement.path_needs import PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import PathOutcome, node_names
 from manager.apps.plan.placement.port_needs import PortNeeds
@@ -115,7 +115,7 @@ def with_placement(
         version_changes=(*plan.version_changes, *changes),
         notices=(*plan.notices, *notices),
         details=(*plan.details, *details),
-        warnings=(*plan.warnings, *crowding_warnings(needs)),
+        warnings=(*plan.warnings, *crowding_warnings(needs), *share_warnings(view, needs)),
     )
 
 

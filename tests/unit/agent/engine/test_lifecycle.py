@@ -18,8 +18,10 @@ from agent.engine.lifecycle import Lifecycle
 from agent.images.store import ImageStore
 from agent.logs.archive import LogArchive
 from agent.runtime.runtime import Exit, Runtime
+from agent.volumes import sources
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
+from shoal.common.linux.programs import ProgramResult
 from shoal.model.errors import Conflict, Unavailable
 from tests.containers import make_container, make_plugins, make_record
 
@@ -121,3 +123,21 @@ async def test_finished_at_is_never_before_started_at(tmp_path: Path) -> None:
     async with bench.lifecycle:
         await bench.lifecycle._handle_end(bench.container, ended)
     assert bench.container.state.finished_at == began
+
+
+async def test_restart_policy_tries_again_until_a_volumes_server_is_reached(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """At boot, the network or the file server may come up after the agent."""
+    bench, answers = Bench(tmp_path), iter([32, 32, 0])
+    options = {"type": "nfs", "o": "addr=127.0.0.1", "device": ":/data"}
+
+    async def launch(_: Container) -> None:
+        sources.mount("data", options, tmp_path)
+
+    monkeypatch.setattr(
+        sources, "run_program", lambda *_, **__: ProgramResult(next(answers), "")
+    )
+    monkeypatch.setattr(bench.lifecycle, "_launch", launch)
+    assert await bench.lifecycle._restart_after(bench.container, timedelta(0))
+    assert not list(answers)

@@ -4,6 +4,7 @@ import asyncio
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from manager.backup.volume_moves import new_hold
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
@@ -315,3 +316,15 @@ async def test_placement_record_without_pins_is_removed_with_the_app(shop: AppCl
     await shop.remover.remove()
     await asyncio.sleep(1)
     assert shop.memory.keyed(AppPlacement, APP) is None
+
+
+@simulated
+async def test_deploy_warns_of_an_unmounted_share_and_does_not_pin_its_path(
+    shop: AppCluster,
+) -> None:
+    mounted = PathState(kind=PathKind.DIRECTORY, is_on_network=True)
+    shop.node_files.states["m1"]["/nfs/a"] = mounted
+    shop.node_files.states["w1"]["/nfs/a"] = replace(mounted, missing_share="/nfs")
+    await shop.deploy(app(web=service(bind("/nfs/a"))))
+    assert "/nfs/a is in the share /nfs, which is not mounted on w1. Tasks" in shop.notices
+    assert "pinned" not in shop.notices

@@ -1,0 +1,28 @@
+"""`DELETE /shoal/v1/share?path=&node=`: a node stops expecting a share."""
+
+from aiohttp import web
+
+from agent.api.cluster import WORKER, Cluster
+from agent.plugins.shares import Shares
+from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.hop import HOP
+from shoal.common.engine_http.router import handles
+from shoal.model.api import shoal_routes
+from shoal.model.errors import InvalidArgument, Unavailable
+
+
+class ShareHandlers:
+    """A request that names a node goes to that node through the manager."""
+
+    def __init__(self, shares: Shares, cluster: Cluster) -> None:
+        self._shares = shares
+        self._cluster = cluster
+
+    @handles(shoal_routes.SHARE_FORGET)
+    async def forget(self, call: Call) -> web.StreamResponse:
+        if not (path := call.text("path")).startswith("/") or "\0" in path:
+            raise InvalidArgument("path: give the share's absolute mount point", field="path")
+        if call.text("node") and HOP not in call.request.headers:
+            return await self._cluster.forward(call, Unavailable(WORKER))
+        await self._shares.forget(path)
+        return call.empty()

@@ -1,0 +1,266 @@
+"""Keeps containers from binding the empty mount point of a share that is not mounted.
+
+A share is expected if the host mounts it at boot, or if it was mounted when a container or a
+deploy used a path in it. Only the mount table is read here; child processes touch the shares.
+"""
+
+import asyncio
+import errno
+import os
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from functools import partial
+from pathlib import Path
+from shlex import quote
+from weakref import WeakValueDictionary
+
+import msgspec
+import structlog
+
+from agent.disk import state_files
+from agent.plugins.declared_shares import AUTOMOUNT, Share, declared_shares
+from agent.plugins.mount_children import MountChildren
+from agent.plugins.remote_mounts import RemoteMounts, is_remote_filesystem
+from agent.task_delays import mount_deadline
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.clock import monotonic
+from shoal.common.linux.mountinfo import Mount, mount_containing
+from shoal.model.errors import Conflict, NotFound, Unavailable
+from shoal.model.volumes.data_mounts import is_data_path
+from shoal.model.volumes.shares import FORGET_COMMAND, WAITS_FOR_SHARE
+
+_log = structlog.get_logger(__name__)
+
+_POLL_SECONDS = 1.0
+_AUTOMOUNT_SECONDS = 10.0
+"""The pause after a failed automount. systemd gives up for good after five in ten seconds."""
+_DISCONNECTED = (errno.ENOTCONN, errno.ESTALE, errno.EHOSTDOWN)
+
+
+class BoundPath(msgspec.Struct, frozen=True):
+    """A path of the host that a container mounts, with or without the mounts below it."""
+
+    path: str
+    propagation: str = ""
+    is_recursive: bool = False
+
+
+class ShareNotMounted(Unavailable):
+    """A container cannot start until a share is mounted. `delay` is what its task reports."""
+
+    def __init__(self, bound: BoundPath, share: Share, cause: str) -> None:
+        super().__init__(f"share {share.point} {cause}")
+        self.bound = bound
+        self.share = share
+        self.delay = f"{WAITS_FOR_SHARE}{share.point}, which {cause}"
+
+
+class _Finding(msgspec.Struct, frozen=True):
+    """A path without symbolic links, its remote mount, and the share that it lacks."""
+
+    real: Path
+    holder: Mount | None
+    missing: Share | None
+
+
+class Shares:
+    """The shares that this host expects. `etc` has its fstab and systemd's units."""
+
+    def __init__(
+        self,
+        state: Path,
+        files: state_files.StateFiles,
+        children: MountChildren,
+        remote_mounts: Callable[[], Awaitable[RemoteMounts]],
+        etc: Path = Path("/etc"),
+    ) -> None:
+        self._state = state
+        self._file = state / "shares.json"
+        self._files = files
+        self._children = children
+        self._remote_mounts = remote_mounts
+        self._etc = etc
+        self._seen = self._read()
+        self._writing = asyncio.Lock()
+        self._probing = WeakValueDictionary[Path, asyncio.Lock]()
+        self._failed_automounts: dict[Path, tuple[float, str]] = {}
+
+    def _read(self) -> dict[Path, str]:
+        try:
+            pairs = msgspec.json.decode(self._files.read(self._file), type=dict[str, str])
+        except FileNotFoundError:
+            return {}
+        except (OSError, msgspec.MsgspecError) as error:
+            _log.error("list of shares is unreadable", path=str(self._file), reason=str(error))
+            return {}
+        return {Path(point): filesystem for point, filesystem in pairs.items()}
+
+    async def check(self, paths: Iterable[BoundPath]) -> None:
+        """Have automounts mount the shares of these paths.
+
+        Raises:
+            ShareNotMounted: a share is missing or disconnected.
+            Unavailable: a share hangs.
+        """
+        for bound in paths:
+            found = await self._find(bound)
+            if found.holder is not None and not _may_provide(bound, found.holder.mount_point):
+                found = await self._probed(bound, found, found.holder)
+            if (share := found.missing) is not None:
+                raise ShareNotMounted(bound, share, self._cause(bound, share))
+
+    async def wait(self, lack: ShareNotMounted) -> None:
+        """Return when the share is mounted, or is missing for another reason."""
+        while True:
+            await asyncio.sleep(_POLL_SECONDS)
+            try:
+                await self.check([lack.bound])
+            except ShareNotMounted as again:
+                if again.delay == lack.delay:
+                    continue
+            return
+
+    async def remember(self, paths: Iterable[str]) -> None:
+        """Expect the shares that these paths are in now, also after a reboot."""
+        if not (wanted := list(paths)):
+            return
+        remote = await self._remote_mounts()
+        holders = await run_in_dedicated_thread(lambda: list(map(remote.holder, wanted)))
+        found = {
+            mount.mount_point: mount.filesystem
+            for mount in holders
+            if mount is not None and self._can_be_share(mount.mount_point)
+            if mount.filesystem != AUTOMOUNT or mount.mount_point not in self._seen
+        }
+        if not found.items() <= self._seen.items():
+            self._seen = self._seen | found
+            await self._write()
+
+    async def forget(self, path: str) -> None:
+        """Let containers use the directory under a share that was removed for good."""
+        remote = await self._remote_mounts()
+        point = await run_in_dedicated_thread(partial(remote.resolve, path))
+        for share in await run_in_dedicated_thread(partial(self._declared, remote)):
+            if share.point == point:
+                raise Conflict(f"the host mounts {point} at boot: first {_removal(share)}")
+        if point not in self._seen:
+            known = ", ".join(sorted(map(str, self._seen))) or "none"
+            raise NotFound(f"the node remembers no share at {point}; it remembers {known}")
+        if _is_mounted(point, point, remote):
+            raise Conflict(f"share {point} is mounted: unmount it first")
+        self._seen = {other: kind for other, kind in self._seen.items() if other != point}
+        await self._write()
+
+    def _can_be_share(self, point: Path) -> bool:
+        """Not the system's own mounts, nor the agent's, nor a name that JSON cannot hold."""
+        is_own = point.is_relative_to(self._state)
+        return is_data_path(str(point)) and not is_own and str(point).isprintable()
+
+    async def _write(self) -> None:
+        async with self._writing:
+            content = msgspec.json.encode({str(at): kind for at, kind in self._seen.items()})
+            await asyncio.to_thread(self._files.keep, self._file, content, state_files.replace)
+
+    async def _find(self, bound: BoundPath) -> _Finding:
+        remote = await self._remote_mounts()
+        seen = [Share(point, filesystem) for point, filesystem in self._seen.items()]
+        return await run_in_dedicated_thread(
+            lambda: _finding(bound, [*self._declared(remote), *seen], remote)
+        )
+
+    def _declared(self, remote: RemoteMounts) -> list[Share]:
+        return [
+            msgspec.structs.replace(share, point=remote.resolve(str(share.point)))
+            for share in declared_shares(self._etc)
+        ]
+
+    async def _probed(self, bound: BoundPath, found: _Finding, holder: Mount) -> _Finding:
+        """Access a share, which makes an automount mount it and shows a lost connection."""
+        point = holder.mount_point
+        if holder.filesystem != AUTOMOUNT:
+            try:
+                await self._children.exists(f"{point}/.", title=bound.path)
+            except OSError as error:
+                if (
+                    error.errno in _DISCONNECTED
+                ):  # the runtime reports others, in Docker's words
+                    cause = f"is disconnected ({error.strerror}): mount it again"
+                    raise ShareNotMounted(
+                        bound, Share(point, holder.filesystem), cause
+                    ) from error
+            return found
+        if "indirect" in holder.options.split(","):  # each name in it is a share
+            if found.real == point:
+                return found
+            point /= found.real.relative_to(point).parts[0]
+        if failure := await self._automount(point):
+            cause = f"is not mounted: its automount fails ({failure}). Check its server"
+            raise ShareNotMounted(bound, Share(point, AUTOMOUNT), cause)
+        return await self._find(bound)
+
+    async def _automount(self, point: Path) -> str:
+        """Return why an automount fails, or ""."""
+        lock = self._probing.setdefault(point, asyncio.Lock())
+        async with mount_deadline([str(point)]), lock:
+            retry_at, failure = self._failed_automounts.pop(point, (0.0, ""))
+            if monotonic() >= retry_at:
+                try:
+                    exists = await self._children.exists(f"{point}/.", title=str(point))
+                    failure = "" if exists else os.strerror(errno.ENOENT)
+                except OSError as error:
+                    failure = str(error.strerror)
+                retry_at = monotonic() + _AUTOMOUNT_SECONDS
+            if failure:
+                self._failed_automounts[point] = retry_at, failure
+            return failure
+
+    def _cause(self, bound: BoundPath, share: Share) -> str:
+        steps = [_removal(share)] if share.declared_in is not None else []
+        if share.point in self._seen:
+            steps.append(f"run on its node: {FORGET_COMMAND} {quote(str(share.point))}")
+        return (
+            f"is not mounted ({share.filesystem}), so {bound.path} would get the local disk"
+            f" instead. Mount it; or, if it is gone for good, {' and '.join(steps)}"
+        )
+
+
+def _finding(bound: BoundPath, expected: Sequence[Share], remote: RemoteMounts) -> _Finding:
+    real = remote.resolve(bound.path)
+    lacking = (
+        share
+        for share in expected
+        if _needs(bound, real, share)
+        if not _is_mounted(share.point, real, remote)
+    )
+    first = min(lacking, key=lambda share: share.point, default=None)
+    return _Finding(real, remote.holder(bound.path), first)
+
+
+def _needs(bound: BoundPath, real: Path, share: Share) -> bool:
+    """Whether a bind must wait for a share: one that it is in, or one that it would miss."""
+    is_declared = share.declared_in is not None
+    if real.is_relative_to(share.point):
+        return is_declared or not _may_provide(bound, share.point)
+    gets_later_mounts = bound.propagation in ("rslave", "rshared")
+    is_above = bound.is_recursive and share.point.is_relative_to(real)
+    return is_declared and is_above and is_data_path(str(real)) and not gets_later_mounts
+
+
+def _may_provide(bound: BoundPath, point: Path) -> bool:
+    """Whether the container may be the one that mounts the share, as rclone's can."""
+    return bound.propagation.endswith("shared") and Path(bound.path) == point
+
+
+def _is_mounted(point: Path, path: Path, remote: RemoteMounts) -> bool:
+    """Whether a share is mounted, or a path below its mount point is in a deeper mount."""
+    holder = mount_containing(path if path.is_relative_to(point) else point, remote.table)
+    if holder is None or not holder.mount_point.is_relative_to(point):
+        # Below an automount, a name cannot be on the local disk.
+        return holder is not None and holder.filesystem == AUTOMOUNT
+    return holder.mount_point != point or is_remote_filesystem(holder.filesystem)
+
+
+def _removal(share: Share) -> str:
+    file = share.declared_in
+    if file is not None and file.suffix in (".mount", ".automount"):
+        return f"disable the unit {file.name}"
+    return f"remove it from {file}"

@@ -1,0 +1,29 @@
+"""`shoal volume forget-share`: lets a node's containers do without a share that is gone."""
+
+import argparse
+
+from shoal.cli.backup.host_volume import find_node
+from shoal.cli.client.api import Client
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.subcommands import Subcommands
+from shoal.common.error_text import printable
+from shoal.model.api.shoal_routes import SHARE_FORGET
+
+
+def add_commands(commands: Subcommands) -> None:
+    text = "stop waiting for a share that a node no longer mounts, and use its local disk"
+    parser = commands.add_parser("forget-share", help=text, description=text)
+    parser.add_argument("path", metavar="PATH", help="the share's mount point")
+    parser.add_argument(
+        "--node", metavar="NODE", default="", help="the node (default: the connected one)"
+    )
+    add_connection_arguments(parser)
+    parser.set_defaults(action=_forget)
+
+
+async def _forget(client: Client, arguments: argparse.Namespace) -> int:
+    node, hostname = await find_node(client, arguments.node)
+    query = {"path": arguments.path, "node": node}
+    await client.send("DELETE", SHARE_FORGET.path(), query=query)
+    print(printable(f"Containers on {hostname} now use the local directory {arguments.path}"))
+    return 0
