@@ -26,6 +26,7 @@ from shoal.common.engine_http.versions import Version
 from shoal.model.api import docker_routes
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
+from shoal.model.hidden_clients import hidden_client_warnings
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.task import task_warnings
@@ -149,5 +150,9 @@ def version_of(call: Call) -> int:
 
 
 def _warnings(spec: ServiceSpec) -> list[str]:
-    """Return warnings about settings that are accepted but have no effect."""
-    return [*task_warnings(spec.task_template), *volume_warnings(spec)]
+    """Return warnings about settings that are accepted but have no effect, or are unsafe."""
+    return [
+        *task_warnings(spec.task_template),
+        *volume_warnings(spec),
+        *hidden_client_warnings(spec),
+    ]

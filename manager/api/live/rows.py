@@ -16,6 +16,7 @@ from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.apps.versions import app_of
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, Canary
 from shoal.model.defaults import is_job, mode_of
+from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, NodeDescription, Task
 from shoal.model.states import NodeState
@@ -73,7 +74,7 @@ def service_row(view: View, standing: Standing, host: NodeID) -> ServiceRow:
         running=tasks.ready if is_job(service.spec) else max(tasks.ready, standing.serving),
         desired=status.desired,
         urls=status.urls,
-        ports=status.ports,
+        ports=tuple(with_ranges(status.ports)),
         version=service.version,
         updated_at=service.updated_at,
         can_roll_back=service.previous_spec is not None,

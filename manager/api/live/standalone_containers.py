@@ -1,12 +1,14 @@
 """Turns a node's list of containers into rows for those that are no tasks. Pure."""
 
-from collections.abc import Iterator, Mapping
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any
 
 import msgspec
 
 from shoal.model.api.hosts import StandaloneContainer
+from shoal.model.formats.port_ranges import consecutive, range_text
 from shoal.model.objects import Node
 from shoal.model.task_labels import TASK_NAME_LABEL
 
@@ -27,13 +29,21 @@ def standalone_containers(node: Node, listed: bytes) -> Iterator[StandaloneConta
                 state=container["State"],
                 status=container["Status"],
                 created_at=datetime.fromtimestamp(container["Created"], UTC),
-                ports=tuple(map(_port_text, container["Ports"] or ())),
+                ports=tuple(port_texts(container["Ports"] or ())),
                 project=labels.get(_PROJECT_LABEL, ""),
             )
 
 
-def _port_text(port: Mapping[str, Any]) -> str:
-    inner, address = f"{port['PrivatePort']}/{port['Type']}", port.get("IP", "")
-    if not port.get("PublicPort"):
-        return inner
-    return f"{f'[{address}]' if ':' in address else address}:{port['PublicPort']}->{inner}"
+def port_texts(ports: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """Yield a container's ports as `docker ps` shows them, with consecutive ones as ranges."""
+    by_kind = defaultdict[tuple[str, str, int | None], list[int]](list)
+    for port in ports:
+        shift = port["PublicPort"] - port["PrivatePort"] if port.get("PublicPort") else None
+        by_kind[port.get("IP", ""), port["Type"], shift].append(port["PrivatePort"])
+    for (address, protocol, shift), numbers in by_kind.items():
+        host = f"[{address}]" if ":" in address else address
+        for first, last in consecutive(numbers):
+            outer = (
+                "" if shift is None else f"{host}:{range_text(first + shift, last + shift)}->"
+            )
+            yield f"{outer}{range_text(first, last)}/{protocol}"

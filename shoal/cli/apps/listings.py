@@ -6,12 +6,15 @@ from shoal.cli.apps.canaries import state_text
 from shoal.cli.apps.review_listing import lifetime
 from shoal.cli.tables import print_table
 from shoal.model.api.apps import AppStatus, Plan, PlannedChange, ServiceStatus
+from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.formats.wording import counted
 
 
 def addresses(services: Iterable[ServiceStatus]) -> str:
     return ", ".join(
-        address for service in services for address in (*service.urls, *service.ports)
+        address
+        for service in services
+        for address in (*service.urls, *with_ranges(service.ports))
     )
 
 

@@ -17,6 +17,7 @@ from shoal.cli.client.command import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdict
 from shoal.model.errors import ClusterError, NotFound
+from shoal.model.formats.port_ranges import with_ranges
 
 _LOG_LINES = 20
 _QUERY_SECONDS = 30
@@ -68,7 +69,7 @@ def _print_addresses(status: AppStatus) -> None:
     rows = [
         (service.name, at)
         for service in status.services
-        for at in (*service.urls, *service.ports)
+        for at in (*service.urls, *with_ranges(service.ports))
         if service.state != "stopped"
     ]
     width = max((len(name) for name, _ in rows), default=0)

@@ -17,6 +17,8 @@ from shoal.cli.migrate.translation import (
 )
 from shoal.model.defaults import ingress_ports, is_host_port, is_job, protocol_of
 from shoal.model.errors import ClusterError
+from shoal.model.formats.port_ranges import with_ranges
+from shoal.model.hidden_clients import hidden_client_warnings
 from shoal.model.validate.network import check_network
 from shoal.model.validate.service import check_service
 from shoal.model.volumes.local_volumes import volume_warnings
@@ -152,8 +154,10 @@ def notes(survey: Survey, group: Group) -> Iterator[str]:
 
 def _notes_of_service(survey: Survey, member: Member) -> Iterator[str]:
     yield from volume_warnings(member.spec)
-    for port in ingress_ports(member.progress.ports) if is_job(member.spec) else ():
-        yield f"the Swarm keeps port {port.published_port} open until you remove the job there"
+    yield from hidden_client_warnings(member.spec)
+    kept = ingress_ports(member.progress.ports) if is_job(member.spec) else ()
+    for ports in with_ranges(f"port {p.published_port}/{protocol_of(p)}" for p in kept):
+        yield f"the Swarm keeps {ports} open until you remove the job there"
     for path in _unnamed_volumes(survey, member):
         yield f"LOSES {path}, an anonymous volume, as on any update"
     names = [copy.name for copy in member.progress.volumes]

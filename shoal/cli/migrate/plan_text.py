@@ -12,6 +12,7 @@ from shoal.cli.migrate.survey import Survey
 from shoal.cli.migrate.translation import new_labels
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, job_schedule, mode_of, protocol_of
+from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.shoal_labels import AT_UPDATES
 
 Row = tuple[str, str]
@@ -62,7 +63,7 @@ def _service(member: Member) -> str:
         "global"
         if is_global
         else f"{member.progress.running}/{member.progress.replicas} running",
-        *(
+        *with_ranges(
             f"port {p.published_port}/{protocol_of(p)}"
             for p in member.progress.ports
             if p.published_port

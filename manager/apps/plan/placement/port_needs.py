@@ -25,6 +25,7 @@ from shoal.model.container import HostConfig
 from shoal.model.defaults import endpoint_of, ingress_ports, is_global, is_on_host_network
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
+from shoal.model.hidden_clients import hidden_client_warnings
 from shoal.model.host_paths import concurrent_tasks, is_spread
 from shoal.model.linux import capability
 from shoal.model.replication.records import ReplicatedVolume
@@ -78,6 +79,7 @@ class PortNeeds:
         self._warnings: list[str] = []
         self.members = [self._limited(member) for member in members]
         self._explain_single_replicas(members)
+        self._explain_hidden_clients(members)
 
     def added_to(self, plan: DeployPlan) -> DeployPlan:
         """Add the record and the messages; `InvalidArgument` if a port could not be opened."""
@@ -226,6 +228,18 @@ class PortNeeds:
             " its clients' IP addresses only at its own node. Updates keep it there, and"
             " `shoal ps` shows that node's address"
         )
+
+    def _explain_hidden_clients(self, members: Sequence[Member]) -> None:
+        """A single node forwards nothing, so there the warning is a notice about the future."""
+        is_cluster = sum(1 for _ in self._view.nodes()) > 1
+        for member in members:
+            known = hidden_client_warnings(member.before.spec) if member.before else []
+            for text in hidden_client_warnings(member.spec):
+                if is_cluster:
+                    self._say(member, self._warnings, text)
+                else:
+                    lines = self._details if text in known else self._notices
+                    self._say(member, lines, f"once there is a second node, {text}")
 
     def _names(self, nodes: Nodes) -> str:
         return node_names(self._view, nodes)
