@@ -38,8 +38,10 @@ SSH_FAILED = 255
 _AUTHENTICATED = re.compile(
     r"^Authenticated to (\S+) \((?:\[(.+)\]:\d+|via proxy)\)", re.MULTILINE
 )
-_VERBOSE_LINE = re.compile(
-    r"^(Authenticated |Transferred: |Bytes per second: ).*\n?", re.MULTILINE
+_NO_ERROR = re.compile(
+    r"^(Authenticated |Transferred: |Bytes per second: ).*\n?"
+    r"|^\*\* WARNING: .* post-quantum .*\n(\*\* .*\n?)*",  # since OpenSSH 10.1
+    re.MULTILINE,
 )
 _SPECIAL = re.compile(rb"[^A-Za-z0-9 _./=:,@+-]")
 OUTPUT_MARK = b"-- output of shoal --\n"
@@ -89,7 +91,7 @@ class SshLogin:
             log = errors.read().decode(errors="replace")
         for name, address in _AUTHENTICATED.findall(log):  # jump hosts come first
             self.address = address or name
-        return Finished(await process.wait(), output, _VERBOSE_LINE.sub("", log).strip())
+        return Finished(await process.wait(), output, _NO_ERROR.sub("", log).strip())
 
     async def aclose(self) -> None:
         log_out = [*self._ssh, "-O", "exit", "--", self._host]
