@@ -96,10 +96,10 @@ async def run(runtime: Runtime, bundle: Bundle) -> tuple[int, str, str]:
 
 
 async def collect(attachment: Attachment) -> dict[int, bytes]:
-    said = {STDOUT: b"", STDERR: b""}
+    said = {STDOUT: bytearray(), STDERR: bytearray()}
     async for stream, data in attachment:
         said[stream] += data
-    return said
+    return {stream: bytes(data) for stream, data in said.items()}
 
 
 async def until(attachment: Attachment, marker: bytes) -> bytes:

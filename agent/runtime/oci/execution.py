@@ -208,7 +208,8 @@ async def probe(
         except BaseException:
             _kill(child, pid_file)
             raise
-        if code == _LOST and not pid_file.exists():  # the process was never created
+        # The process was never created. Runtimes then exit with 255, or with 1 like crun 1.28.
+        if code > 0 and not pid_file.exists():
             code = exit_code(program.reason(output.decode(errors="replace"), "exec", process))
         return code, bytes(output)
     finally:

@@ -22,6 +22,7 @@ from shoal.common.host import oci_runtimes
 
 _MESSAGE = re.compile(r'msg="((?:[^"\\]|\\.)*)"')
 _LEVEL = re.compile(r"^(?:time=\S+ )?level=\w+ ")
+_BEFORE_EXEC = re.compile("error during container init: (?=exec: )")  # in newer versions
 
 
 class Runc(OciProgram):
@@ -63,4 +64,4 @@ class Runc(OciProgram):
         text = output.strip()
         while (found := _MESSAGE.search(text)) is not None and "level=" in text:
             text = found.group(1).replace('\\"', '"').replace("\\\\", "\\").strip()
-        return _LEVEL.sub("", text).removesuffix("\\n").strip()
+        return _BEFORE_EXEC.sub("", _LEVEL.sub("", text)).removesuffix("\\n").strip()
