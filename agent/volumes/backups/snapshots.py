@@ -5,7 +5,6 @@ import os
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from urllib.parse import unquote
 
 import msgspec
 
@@ -73,19 +72,16 @@ async def save_dump(
     return _only(found)
 
 
-class _Tagged(msgspec.Struct, frozen=True):
-    tags: tuple[str, ...] = ()
-
-
 async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
     """Read a snapshot's tags, of which a manager of an earlier version passes on only some."""
-    printed = await restic.run("cat", "--quiet", "--", "snapshot", snapshot)
-    try:
-        tags = msgspec.json.decode(printed[printed.find(b"{") :], type=_Tagged).tags
-    except msgspec.MsgspecError as error:
-        raise FailedPrecondition(f"cannot read snapshot {snapshot[:8]}: {error}") from error
-    pairs = (tag.partition("=") for tag in tags)
-    return SnapshotContent.of({unquote(key): unquote(value) for key, _, value in pairs})
+    # Not `restic cat snapshot`: in 0.19, it garbles each `%` of the tags.
+    found = await restic.snapshots(snapshot)
+    if not found:
+        raise FailedPrecondition(
+            f"cannot read snapshot {snapshot[:8]}: it is missing or damaged. Choose another"
+            " backup"
+        )
+    return SnapshotContent.of(found[0].tags)
 
 
 async def restore_files(

@@ -140,9 +140,9 @@ class Restic:
         finally:
             await asyncio.to_thread(trim_cache, self._state)
 
-    async def snapshots(self) -> list[Snapshot]:
-        """Return all snapshots, the oldest first."""
-        listed = await self.run("snapshots", "--json", "--no-lock")
+    async def snapshots(self, *ids: str) -> list[Snapshot]:
+        """Return all snapshots, or those of `ids` that can be read; the oldest first."""
+        listed = await self.run("snapshots", "--json", "--no-lock", "--", *ids)
         try:
             found = msgspec.json.decode(listed, type=list[_ListedSnapshot] | None) or []
         except msgspec.MsgspecError as error:

@@ -189,6 +189,13 @@ async def test_dump_is_summarized_listed_and_read_back(restic):
     assert await restic.run("dump", saved.snapshot_id, "/dump.sql") == content
 
 
+@pytest.mark.release
+@pytest.mark.parametrize("snapshot", ["0" * 8, "0" * 64])
+async def test_content_of_a_missing_snapshot_is_an_error(restic, snapshot):
+    with pytest.raises(FailedPrecondition, match="cannot read snapshot 00000000"):
+        await snapshots.content_of(restic, snapshot)
+
+
 async def test_sqlite_database_under_writes_is_consistent_beside_other_files(restic, volume):
     (volume / "photo").write_bytes(bytes(4096))
     (volume / "notes-wal").write_text("no journal")
