@@ -39,7 +39,7 @@ from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
 from agent.cluster.image_fetching import NodeImages
 from agent.cluster.join_and_leave import JoinAndLeave
-from agent.cluster.machine_reboot import reboot_machine
+from agent.cluster.machine_reboot import find_obstacle, reboot_machine
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.state_files import StateFiles
@@ -216,7 +216,11 @@ def _node_handlers(
         MeshHandlers(membership.mesh, commands),
         FloatingIPHandlers(nodes.floating),
         QuorumHandlers(membership, gateway),
-        MachineHandlers(nodes.machine.report, partial(reboot_machine, config.run)),
+        MachineHandlers(
+            nodes.machine.report,
+            partial(reboot_machine, config.run),
+            partial(find_obstacle, config.run),
+        ),
     )
 
 

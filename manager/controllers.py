@@ -95,12 +95,14 @@ def _has_reboots(view: View) -> bool:
 
 
 def _rolling_reboots(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.reboots.controller import RebootTools, RollingReboots, send_order
+    from manager.reboots.controller import RebootTools, RollingReboots
+    from manager.reboots.orders import ask_obstacle, send_order
 
     tools = RebootTools(
         leader=m.node,
         clock=m.clock,
         ids=m.env.random.ids,
+        ask_obstacle=partial(ask_obstacle, m.env.agents),
         send_order=partial(send_order, m.env.agents),
         is_serving=m.env.is_listening,
         turn=RebootTurn(m.kv),

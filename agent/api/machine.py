@@ -1,4 +1,4 @@
-"""`/shoal/v1/machine/reboot`: the leader's order in a rolling reboot."""
+"""`/shoal/v1/machine/reboot`: the leader's check and order in a rolling reboot."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -8,7 +8,7 @@ from aiohttp import web
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.api.reboots import RebootOrder
+from shoal.model.api.reboots import RebootCheck, RebootOrder
 from shoal.model.shutdowns import MachineReport
 
 
@@ -16,12 +16,20 @@ class MachineHandlers:
     """Reboots this machine at most once, however late or often an order arrives."""
 
     def __init__(
-        self, report: Callable[[], MachineReport], reboot: Callable[[], Awaitable[None]]
+        self,
+        report: Callable[[], MachineReport],
+        reboot: Callable[[], Awaitable[None]],
+        find_obstacle: Callable[[], Awaitable[str]],
     ) -> None:
         self._report = report
         self._reboot = reboot
+        self._find_obstacle = find_obstacle
         self._lock = asyncio.Lock()
         self._has_begun = False
+
+    @handles(shoal_routes.MACHINE_REBOOT_CHECK)
+    async def check(self, call: Call) -> web.StreamResponse:
+        return call.json(RebootCheck(obstacle=await self._find_obstacle()))
 
     @handles(shoal_routes.MACHINE_REBOOT)
     async def reboot(self, call: Call) -> web.StreamResponse:

@@ -8,19 +8,17 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from manager.agents import agent_http
-from manager.agents.connector import AgentConnector
 from manager.apps.specs.member_readiness import Presences
+from manager.capabilities import has_capability
 from manager.membership.upgrade.restart_lock import RebootTurn
 from manager.reboots import schedule, turns
+from manager.reboots.obstacles import is_up
 from manager.reboots.requests import ended
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import managers_in
 from shoal.common.clock import Clock, monotonic
-from shoal.common.engine_http.response_parser import parse_error
-from shoal.model.api.reboots import RebootOrder
-from shoal.model.api.shoal_routes import MACHINE_REBOOT
+from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import IdSource, NodeID
@@ -40,6 +38,8 @@ _log = structlog.get_logger(__name__)
 
 POLL_SECONDS = 0.5
 ORDER_SECONDS = 10.0
+RETRY_SECONDS = 3.0
+"""The pause before an agent is asked again, or gets an order that it has refused."""
 LATE_ORDER_SECONDS = 60.0
 """How long a node stays marked after a queue has ended, if an order may be on its way."""
 _NEW_LEADER_SECONDS = 30.0
@@ -47,18 +47,9 @@ _LONGEST_SLEEP = 60.0
 """Maximum sleep, since the wall clock may change meanwhile."""
 
 SendOrder = Callable[[NodeID, str], Awaitable[None]]
-"""Has a node end the boot with this ID. Raises `FailedPrecondition` if it never will."""
-
-
-async def send_order(agents: AgentConnector, node: NodeID, boot_id: str) -> None:
-    content = msgspec.json.encode(RebootOrder(boot_id=boot_id))
-    status, body = await agent_http.ask(
-        "POST", agents, node, MACHINE_REBOOT.path(), content=content
-    )
-    if status >= 400:
-        # An agent answers 403 to a new manager that it has not heard of yet.
-        kind = Unavailable if status in (403, 503) else FailedPrecondition
-        raise kind(parse_error(status, body).message)
+"""Has a node end the boot with this ID. Raises `FailedPrecondition` if it refuses."""
+AskObstacle = Callable[[NodeID], Awaitable[str]]
+"""Returns the program on a node that its reboot must wait for, or ""."""
 
 
 class RebootTools(msgspec.Struct, frozen=True, kw_only=True):
@@ -67,6 +58,7 @@ class RebootTools(msgspec.Struct, frozen=True, kw_only=True):
     leader: NodeID
     clock: Clock
     ids: IdSource
+    ask_obstacle: AskObstacle
     send_order: SendOrder
     is_serving: Callable[[str], Coroutine[Any, Any, bool]]
     turn: RebootTurn
@@ -83,6 +75,8 @@ class RollingReboots:
         self._began = monotonic()
         self._ordered: tuple[str, NodeID] | None = None
         self._order_error = ""
+        self._order_due = 0.0
+        self._obstacles: dict[NodeID, tuple[float, str]] = {}
         self._left_since: dict[str, float] = {}
 
     async def reconcile(self) -> float | None:
@@ -110,22 +104,49 @@ class RollingReboots:
             restarting = await tools.turn.hold(entry.name)
         else:
             await tools.turn.release()
-        if entry is not None and is_manager and entry.phase is not RebootPhase.REBOOTING:
+        is_ordered = entry is not None and self._ordered == (queue.uid, entry.node_id)
+        if entry and is_manager and not (is_ordered and entry.phase is RebootPhase.REBOOTING):
             silent = await self._silent_managers()
+        busy = await self._machine_obstacle(entry) if entry is not None else ""
         seen = turns.Observed(
             now=tools.clock.now(),
             leader=tools.leader,
             presences=self._presences,
             silent=silent,
             restarting=restarting,
+            machine_obstacle=busy,
             order_error=self._order_error,
             is_settled=monotonic() - self._began >= _NEW_LEADER_SECONDS,
         )
         if changes := turns.advance(memory, queue, seen):
             await self._write(*changes)
         elif entry is not None and entry.phase is RebootPhase.REBOOTING:
-            await self._order(queue, entry)
+            await self._order(queue, entry, seen)
         return bool(changes)
+
+    async def _machine_obstacle(self, entry: QueuedNode) -> str:
+        """Return what a node's machine has its turn wait for."""
+        if entry.phase not in (RebootPhase.WAITING, RebootPhase.MOVING):
+            return ""
+        due, what = self._obstacles.get(entry.node_id, (0.0, ""))
+        if monotonic() < due:
+            return what
+        node = self._memory.node(entry.node_id)
+        if node is None or not is_up(node) or not self._checks_machine(node.id):
+            return ""
+        try:
+            async with asyncio.timeout(ORDER_SECONDS):
+                found = await self._tools.ask_obstacle(node.id)
+            what = f"a program on {entry.name}: {found}" if found else ""
+        except (Unavailable, TimeoutError) as error:
+            what = f"node {entry.name} to say whether it can reboot ({_reason(error)})"
+        self._obstacles = {node.id: (monotonic() + RETRY_SECONDS, what)}
+        return what
+
+    def _checks_machine(self, node_id: NodeID) -> bool:
+        """Whether a node looks for dpkg, and tells refusals that pass from lasting ones."""
+        node = self._memory.node(node_id)
+        return node is not None and has_capability(self._memory, node, Capability.REBOOT_CHECK)
 
     async def _silent_managers(self) -> set[NodeID]:
         async with asyncio.TaskGroup() as group:
@@ -137,25 +158,35 @@ class RollingReboots:
             }
         return {node for node, probe in probes.items() if not probe.result()}
 
-    async def _order(self, queue: RollingReboot, entry: QueuedNode) -> None:
+    async def _order(
+        self, queue: RollingReboot, entry: QueuedNode, seen: turns.Observed
+    ) -> None:
         """Send the order until it is confirmed. Its boot ID makes a repeated one harmless."""
         mark = self._memory.keyed(NodeShutdown, entry.node_id)
         if mark is None or mark.began_at or self._ordered == (queue.uid, entry.node_id):
             self._order_error = ""
             return
-        is_late = self._tools.clock.now() >= queue.deadline
-        if is_late or self._memory.keyed(RollingReboot, QUEUE) != queue:
+        is_due = monotonic() >= self._order_due and self._tools.clock.now() < queue.deadline
+        if not is_due or self._memory.keyed(RollingReboot, QUEUE) != queue:
+            return
+        if what := turns.order_obstacle(self._memory, entry.node_id, seen):
+            self._order_error = f"it waits for {what}"
             return
         try:
             async with asyncio.timeout(ORDER_SECONDS):
                 await self._tools.send_order(entry.node_id, entry.boot_id)
-        except FailedPrecondition as error:
-            await self._stop_after_refusal(queue, entry, f"{entry.name} cannot reboot: {error}")
-        except (Unavailable, TimeoutError) as error:
-            self._order_error = str(error) or f"no response within {ORDER_SECONDS:g} s"
+        except (FailedPrecondition, Unavailable, TimeoutError) as error:
+            if isinstance(error, FailedPrecondition) and self._checks_machine(entry.node_id):
+                why = f"{entry.name} cannot reboot: {error}"
+                await self._stop_after_refusal(queue, entry, why)
+            else:
+                self._order_error, self._order_due = _reason(error), monotonic() + RETRY_SECONDS
         else:
             _log.info("reboot ordered", node=entry.name)
+            was_delayed = bool(self._order_error)
             self._ordered, self._order_error = (queue.uid, entry.node_id), ""
+            if was_delayed:  # the time for the boot begins now
+                await self._write(Update(turns.restarted_phase(queue, self._tools.clock.now())))
 
     async def _stop_after_refusal(
         self, queue: RollingReboot, entry: QueuedNode, why: str
@@ -191,6 +222,10 @@ class RollingReboots:
         if changes:
             outcome = await self._commit.commit([Group(changes, "rolling reboot")])
             await self._memory.wait_for(outcome.revision)
+
+
+def _reason(error: Exception) -> str:
+    return str(error) or f"no response within {ORDER_SECONDS:g} s"
 
 
 def _phase(queue: RollingReboot, mark: NodeShutdown) -> RebootPhase | None:

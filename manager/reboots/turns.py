@@ -50,6 +50,7 @@ class Observed(Struct, frozen=True, kw_only=True):
     Attributes:
         silent: the managers that do not serve; only probed in a manager's turn.
         restarting: the other manager that holds the restart lock.
+        machine_obstacle: what runs on the node's machine, and must not be interrupted.
         order_error: why the node's agent has not confirmed the order.
         is_settled: this leader has led long enough to have heard from the nodes.
     """
@@ -59,6 +60,7 @@ class Observed(Struct, frozen=True, kw_only=True):
     presences: Presences
     silent: Collection[NodeID] = ()
     restarting: str = ""
+    machine_obstacle: str = ""
     order_error: str = ""
     is_settled: bool = True
 
@@ -79,6 +81,22 @@ def advance(view: View, queue: RollingReboot, seen: Observed) -> _Changes:
     if (node := view.node(entry.node_id)) is None:
         return (Update(_entering(queue, RebootPhase.REMOVED, seen.now)),)
     return _Turn(view, queue, entry, node, seen).step()
+
+
+def order_obstacle(view: View, node_id: NodeID, seen: Observed) -> str:
+    """Return what the order waits for. Each attempt asks, since refusals can last minutes."""
+    if (node := view.node(node_id)) is None:
+        return ""
+    return (
+        obstacles.before_order(view, node, seen.presences, seen.now)
+        or obstacles.silent_manager(view, seen.silent)
+        or (seen.restarting and f"manager {seen.restarting}, which is restarting")
+    )
+
+
+def restarted_phase(queue: RollingReboot, now: datetime) -> RollingReboot:
+    """Return the queue with the full time for a boot, once a delayed order has been taken."""
+    return _entering(queue, RebootPhase.REBOOTING, now)
 
 
 def _with_next_turn(view: View, queue: RollingReboot, seen: Observed) -> RollingReboot:
@@ -139,6 +157,7 @@ class _Turn:
         if what := (
             obstacles.before_moves(view, node, self._seen.presences, now)
             or obstacles.silent_manager(view, self._seen.silent)
+            or self._seen.machine_obstacle
             or ("" if boot else f"node {self._entry.name} to report its boot")
         ):
             return self._wait(what)
@@ -164,9 +183,8 @@ class _Turn:
             return self._enter(RebootPhase.WAITING, WAITING_LIMIT)
         if what := (
             self._unfinished_moves()
-            or obstacles.before_order(view, node, seen.presences, self._now)
-            or obstacles.silent_manager(view, seen.silent)
-            or (seen.restarting and f"manager {seen.restarting}, which is restarting")
+            or order_obstacle(view, node.id, seen)
+            or seen.machine_obstacle
         ):
             return self._wait(what)
         if (dns := dns_presence(view, node.id, self._now)) and not dns.is_only_entry:

@@ -66,7 +66,7 @@ def _agent_router(nothing: Any) -> Router:
         MeshHandlers(nothing, nothing),
         FloatingIPHandlers(nothing),
         QuorumHandlers(nothing, nothing),
-        MachineHandlers(nothing, nothing),
+        MachineHandlers(nothing, nothing, nothing),
         Recorder(nothing, "", nothing, nothing),
     )
     router.bind_lazily("replication", load_copies)

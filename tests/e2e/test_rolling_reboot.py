@@ -2,11 +2,14 @@
 
 import os
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
 from tests.e2e.backup_client import shoal
 from tests.e2e.cluster import Cluster, eventually
+from tests.file_locks import held_lock
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -48,6 +51,18 @@ def test_reboot_takes_the_worker_and_then_the_only_manager(pair: Cluster) -> Non
     assert not {*boots} & {pair.boot_id(host) for host in HOSTS}
     assert pair.running("m1", "web") == 1
     assert "REBOOT" not in shoal(pair, "m1", "node", "ls")
+
+
+@pytest.mark.release
+def test_node_is_not_rebooted_while_dpkg_runs(pair: Cluster) -> None:
+    boot, status = pair.boot_id("w1"), partial(shoal, pair, "m1", "node", "reboot", "--status")
+    with ThreadPoolExecutor(1) as pool:
+        with held_lock(pair.run_directory("w1") / "lock-frontend") as pid:
+            reboot = pool.submit(shoal, pair, "m1", "node", "reboot", "w1")
+            eventually(status, lambda said: f"(process {pid}), which holds dpkg's" in said)
+            assert "reboot queued" in shoal(pair, "m1", "node", "ls")
+            assert pair.boot_id("w1") == boot
+        assert "Rebooted 1 node." in reboot.result()
 
 
 @pytest.mark.release

@@ -10,7 +10,7 @@ from typing_extensions import override
 
 from agent.cluster.cluster_agent import ClusterAgent
 from manager.orchestration.control_loop.table import TABLE
-from manager.reboots import controller, requests
+from manager.reboots import orders, requests
 from manager.store import keys
 from manager.store.keyed_changes import put
 from manager.store.kv import Put
@@ -56,6 +56,8 @@ class Lab(World):
     script: Callable[["Lab"], Awaitable[None]]
     off_seconds = OFF_SECONDS
     refusal: Exception | None = None
+    obstacle = ""
+    capabilities = OWN_CAPABILITIES
     loses_answers = False
 
     @override
@@ -66,7 +68,7 @@ class Lab(World):
 
     @override
     def _new_host(self, name: NodeID) -> Host:
-        engine = EngineDescription(plugins=(OWN_CAPABILITIES,))
+        engine = EngineDescription(plugins=(self.capabilities,))
         arguments = (self.network, plan, self, self._new_rng(), self._group)
         return Machine(name, make_resources(), *arguments, engine=engine)
 
@@ -74,6 +76,11 @@ class Lab(World):
     async def _turmoil(self) -> None:
         async with asyncio.timeout(3 * 3600):
             await self.script(self)
+
+    async def check(self, _agents: object, node: NodeID) -> str:
+        if not self.hosts[node].powered:
+            raise Unavailable("the agent does not respond")
+        return self.obstacle
 
     async def order(self, _agents: object, node: NodeID, boot_id: str) -> None:
         await asyncio.sleep(0.1)
@@ -143,7 +150,8 @@ def play(monkeypatch: pytest.MonkeyPatch) -> Play:
             assert lab.workers
             assert len(lab.manager_nodes) == (1 if seed == ONE_MANAGER else 3)
             lab.script = script
-            monkeypatch.setattr(controller, "send_order", lab.order)
+            monkeypatch.setattr(orders, "send_order", lab.order)
+            monkeypatch.setattr(orders, "ask_obstacle", lab.check)
             return lab
 
         lab = run_world(build)
@@ -291,6 +299,89 @@ def test_node_that_refuses_stops_the_queue_and_returns_to_service(play: Play) ->
         assert lab.queue.message == f"{lab.workers[0]} cannot reboot: it has no systemd"
         await asyncio.sleep(1)
         assert not is_shutting_down(lab.truth.view, lab.workers[0])
+
+    play(script)
+
+
+@pytest.mark.release
+def test_tasks_stay_while_dpkg_runs_and_the_order_waits_for_a_later_one(play: Play) -> None:
+    async def script(lab: Lab) -> None:
+        node, lab.obstacle = lab.workers[0], "dpkg"
+        await lab.begin(Selection.NAMED, node)
+        await asyncio.sleep(30)
+        assert lab.queue.message == f"a program on {node}: dpkg"
+        assert not is_shutting_down(lab.truth.view, node)
+        lab.obstacle = ""
+        await lab.reaches(RebootPhase.MOVING)
+        lab.obstacle = "apt"
+        await asyncio.sleep(30)
+        assert (lab.queue.message, lab.rebooted) == (f"a program on {node}: apt", [])
+        lab.obstacle = ""
+        assert (await lab.end(), lab.rebooted) == (QueueState.FINISHED, [node])
+
+    play(script, ONE_MANAGER)
+
+
+@pytest.mark.release
+def test_order_that_is_taken_late_leaves_the_full_time_for_the_boot(play: Play) -> None:
+    async def script(lab: Lab) -> None:
+        lab.refusal, lab.off_seconds = Unavailable("systemd refuses"), 120
+        await lab.begin(Selection.NAMED, lab.workers[0])
+        await asyncio.sleep(14 * 60)
+        assert "has not taken the order: systemd refuses" in lab.queue.message
+        lab.refusal = None
+        assert await lab.end() is QueueState.FINISHED
+
+    play(script, ONE_MANAGER)
+
+
+@pytest.mark.release
+def test_refusal_until_the_deadline_stops_the_queue_and_frees_the_node(play: Play) -> None:
+    async def script(lab: Lab) -> None:
+        lab.refusal = Unavailable("systemd refuses")
+        await lab.begin(Selection.ALL)
+        assert await lab.end() is QueueState.STOPPED
+        assert "15 minutes" in lab.queue.message
+        assert "systemd refuses" in lab.queue.message
+        await asyncio.sleep(70)
+        assert not lab.truth.view.all_keyed(NodeShutdown)
+
+    play(script, ONE_MANAGER)
+
+
+@pytest.mark.release
+def test_node_of_0_4_is_not_asked_and_gets_a_refused_order_again(
+    play: Play, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kind, names = OWN_CAPABILITIES
+    older = kind, names.replace("REBOOT_CHECK", "")
+    monkeypatch.setattr(Lab, "capabilities", older)
+
+    async def script(lab: Lab) -> None:
+        lab.obstacle, lab.refusal = "not asked", FailedPrecondition("systemd refuses")
+        await lab.begin(Selection.NAMED, lab.workers[0])
+        await until(lambda: "systemd refuses" in lab.queue.message)
+        lab.refusal = None
+        assert await lab.end() is QueueState.FINISHED
+
+    play(script, ONE_MANAGER)
+
+
+@pytest.mark.release
+def test_refused_order_is_not_repeated_while_another_node_is_down(play: Play) -> None:
+    async def script(lab: Lab) -> None:
+        target, other = (node for node in lab.manager_nodes if node != lab.truth.leader)
+        lab.refusal = Unavailable("systemd refuses")
+        await lab.begin(Selection.NAMED, target)
+        await lab.reaches(RebootPhase.REBOOTING)
+        lab.lose_power(other)
+        await asyncio.sleep(1)
+        lab.refusal = None
+        await asyncio.sleep(60)
+        assert f"node {other}, which is down" in lab.queue.message
+        assert not lab.rebooted
+        lab.power_on(other)
+        assert await lab.end() is QueueState.FINISHED
 
     play(script)
 

@@ -6,7 +6,8 @@ POST   /shoal/v1/reboots             RebootRequest -> RebootStatus, with the new
 POST   /shoal/v1/reboots/cancel      -> RebootStatus
 POST   /shoal/v1/reboots/schedule    RebootRequest with `Cron` -> RebootStatus
 DELETE /shoal/v1/reboots/schedule    -> RebootStatus
-POST   /shoal/v1/machine/reboot      RebootOrder, from the leader to an agent
+GET    /shoal/v1/machine/reboot      RebootCheck, from the leader to an agent; since 0.5
+POST   /shoal/v1/machine/reboot      RebootOrder, likewise; 503 if it is to be sent again
 
 States, phases and selections have the values of `shoal.model.reboots`.
 """
@@ -23,6 +24,12 @@ class RebootRequest(FullJSON, frozen=True, kw_only=True):
     all: bool = False
     needed: bool = False
     cron: str = ""
+
+
+class RebootCheck(FullJSON, frozen=True, kw_only=True):
+    """The program on a machine that its reboot must wait for, such as dpkg; empty if none."""
+
+    obstacle: str = ""
 
 
 class RebootOrder(FullJSON, frozen=True, kw_only=True):

@@ -174,6 +174,7 @@ REBOOT_START = Route("POST", "/shoal/v1/reboots", ADMIN, feature="hosts")
 REBOOT_CANCEL = Route("POST", "/shoal/v1/reboots/cancel", ADMIN, feature="hosts")
 REBOOT_SCHEDULE_SET = Route("POST", "/shoal/v1/reboots/schedule", ADMIN, feature="hosts")
 REBOOT_SCHEDULE_REMOVE = Route("DELETE", "/shoal/v1/reboots/schedule", ADMIN, feature="hosts")
+MACHINE_REBOOT_CHECK = Route("GET", "/shoal/v1/machine/reboot", ADMIN)
 MACHINE_REBOOT = Route("POST", "/shoal/v1/machine/reboot", ADMIN, audit="machine reboot")
 INVENTORY = Route(
     "GET",

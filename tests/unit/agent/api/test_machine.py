@@ -1,6 +1,7 @@
 """The agent's handler of the leader's order to reboot."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -25,7 +26,7 @@ async def test_order_reboots_only_its_boot_and_only_once_unless_it_was_refused()
         if len(attempts) == 1:
             raise FailedPrecondition("systemd refuses")
 
-    handlers = MachineHandlers(lambda: MachineReport(boot_id="b2"), reboot)
+    handlers = MachineHandlers(lambda: MachineReport(boot_id="b2"), reboot, AsyncMock())
     for boot_id in ("", "b1"):
         await order(handlers, boot_id)
     assert not attempts
