@@ -31,7 +31,7 @@ from shoal.common.engine_http.error_responses import (
 )
 from shoal.common.engine_http.router import BoundRoute, Router
 from shoal.model.audit import SHOAL, Caller
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, Unavailable
 
 Guard = Callable[[Call], None]
 """Raises `PermissionDenied` if this listener must not serve the request."""
@@ -72,6 +72,7 @@ class EngineServer:
         self._running: set[asyncio.Task[web.StreamResponse | Exception]] = set()
         self._streaming_clients: list[asyncio.BaseTransport] = []
         self._group = asyncio.TaskGroup()
+        self._is_closed = False
 
     async def __aenter__(self) -> Self:
         await self._group.__aenter__()
@@ -92,6 +93,7 @@ class EngineServer:
         await asyncio.sleep(0)  # asyncio leaks a connection that it accepts while closing
         while self._runners:
             await self._close(self._runners[0])
+        self._is_closed = True
         for task in self._running:
             task.cancel()
         await self._group.__aexit__(kind, error, trace)
@@ -187,6 +189,8 @@ class EngineServer:
             return _error_unless_started(call, error_response(500, message))
 
     async def _run(self, route: BoundRoute, call: Call) -> web.StreamResponse:
+        if self._is_closed:  # a TLS handshake can end after its listener has closed
+            raise Unavailable("the daemon is stopping; try again")
         if route.stream:
             return await self._run_stream(route, call)
         task = self._group.create_task(

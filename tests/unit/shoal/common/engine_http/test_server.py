@@ -231,6 +231,21 @@ async def test_listener_can_be_closed_during_server_shutdown(
         group.create_task(cancel_later(listener))
 
 
+async def test_request_on_a_connection_that_is_set_up_after_shutdown_gets_503() -> None:
+    """As with a client whose TLS handshake ends after its listener has closed."""
+    async with EngineServer(router()) as server:
+        factory = await server.protocol_factory()
+    accepted, client = socket.socketpair()
+    await asyncio.get_running_loop().connect_accepted_socket(factory, accepted)
+    reader, writer = await asyncio.open_connection(sock=client)
+    writer.write(b"GET /version HTTP/1.1\r\n" + HOST + b"\r\n")
+    response = await reader.read()
+    writer.close()
+    await writer.wait_closed()
+    assert response.startswith(b"HTTP/1.1 503")
+    assert b"the daemon is stopping" in response
+
+
 async def test_streaming_client_does_not_delay_shutdown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
