@@ -61,11 +61,14 @@ class DnsOutside:
         where = access.server or access.provider
         if not access.server and (why := await uplink_refusal(_API_HOSTS[access.provider])):
             return Outcome(error=f"cannot reach {where}: {why}")
-        pipe = asyncio.subprocess.PIPE
+        async with nullcontext() if isinstance(job, Poll) else self._locks[access.zone]:
+            return await self._run(access, job, where)
+
+    async def _run(self, access: Access, job: Job, where: str) -> Outcome:
+        pipe, whole_call = asyncio.subprocess.PIPE, asyncio.timeout(_CALL_SECONDS)
         try:
             async with (
-                nullcontext() if isinstance(job, Poll) else self._locks[access.zone],
-                asyncio.timeout(_CALL_SECONDS) as whole_call,
+                whole_call,
                 child_process(*_PROGRAM, stdin=pipe, stdout=pipe, stderr=pipe) as process,
             ):
                 output, said = await _communicate(process, Order(access, job))

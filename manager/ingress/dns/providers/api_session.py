@@ -88,3 +88,5 @@ def _texts(document: object) -> Iterator[str]:
         case list():
             for item in document:
                 yield from _texts(item)
+        case _:
+            pass
