@@ -42,7 +42,7 @@ def ssh_server(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> It
         "StrictModes no\nAuthenticationMethods publickey\nDisableForwarding yes\n"
         f"KexAlgorithms curve25519-sha256\nSetEnv PATH={tmp_path}/host HOME={tmp_path}\n"
     )
-    write_program(tmp_path / "host" / "shoal", f'exec {sys.executable} -m shoal.cli "$@"')
+    write_program(tmp_path / "host" / "shoal", f'exec {sys.executable} -P -m shoal.cli "$@"')
     ssh = f"{shutil.which('ssh')} -F none -i {key} -oUserKnownHostsFile={tmp_path}/known"
     write_program(tmp_path / "laptop" / "ssh", f'exec {ssh} -oIdentityAgent=none "$@"')
     monkeypatch.setenv("PATH", str(tmp_path / "laptop"), prepend=os.pathsep)
