@@ -32,6 +32,7 @@ _DEPENDS = (
     "libstdc++6",
     # apt installs runc, but keeps Shoal without Docker's containerd.io, which provides it.
     *("runc | crun" if name == "runc" else name for name in HOST_PACKAGES),
+    "tini-static | tini (<< 0.19.0-5)",  # that version has moved the program
 )
 _COMPLETIONS = {
     "bash": "/usr/share/bash-completion/completions/shoal",

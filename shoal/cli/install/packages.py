@@ -40,6 +40,8 @@ _SERVICES = {
     "docker-registry": "docker-registry",
     "prometheus": "prometheus",
 }
+_STATIC_TINI = Path("/usr/bin/tini-static")
+"""Runs as a container's init. After Debian 13, it is in the package tini-static."""
 _POLICY = Path("/usr/sbin/policy-rc.d")
 _SAVED_POLICY = _POLICY.with_name("policy-rc.d.before-shoal")
 
@@ -72,7 +74,8 @@ def _installed() -> set[str]:
     form = "${db:Status-Status} ${Package} ${Provides}\n"
     listed = run_program(("dpkg-query", "-W", "-f", form), seconds=120).output
     rows = (line.replace(",", " ").split() for line in listed.splitlines())
-    return {name for row in rows if row[:1] == ["installed"] for name in row[1:]}
+    names = {name for row in rows if row[:1] == ["installed"] for name in row[1:]}
+    return names if _STATIC_TINI.exists() else names - {"tini"}
 
 
 def _install_needed(packages: Sequence[str], optional: Sequence[str]) -> None:
@@ -98,6 +101,8 @@ def _install_needed(packages: Sequence[str], optional: Sequence[str]) -> None:
 def install_packages(packages: Sequence[str]) -> None:
     """Install or upgrade packages."""
     _refresh()
+    if "tini" in packages and _is_available("tini-static"):
+        packages = (*packages, "tini-static")
     install = ("-y", "install", "--no-install-recommends", "--", *packages)
     status = _apt_get("--download-only", *install)
     # `check` waits for dpkg's lock while its holder may still restart services.
@@ -140,8 +145,7 @@ def _exit_once(number: int, _frame: object) -> None:
 
 def _get_docker() -> None:
     _refresh()
-    shown = run_program(("apt-cache", "show", "docker-cli"), seconds=120).output
-    package = "docker-cli" if "Package: docker-cli" in shown else "docker.io"
+    package = "docker-cli" if _is_available("docker-cli") else "docker.io"
     with TemporaryDirectory() as scratch:
         shutil.chown(scratch, "_apt")
         if _apt_get("download", package, directory=scratch):
@@ -151,6 +155,11 @@ def _get_docker() -> None:
         if unpacked.status:
             raise FailedPrecondition(f"{package} could not be unpacked: {unpacked.output}")
         shutil.copy(Path(scratch, "usr/bin/docker"), own_program("docker"))
+
+
+def _is_available(package: str) -> bool:
+    shown = run_program(("apt-cache", "show", package), seconds=120).output
+    return f"Package: {package}" in shown.splitlines()
 
 
 @cache
