@@ -2,6 +2,7 @@
 
 import socket
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -48,6 +49,12 @@ class Lan:
 
     def holder_after(self, former: str = "") -> str:
         return eventually(self.holders, lambda now: len(now) == 1 and now != [former])[0]
+
+    def keeps(self, holder: str, *, seconds: float) -> None:
+        deadline = time.monotonic() + seconds
+        while time.monotonic() < deadline:
+            assert self.holders() == [holder]
+            time.sleep(0.3)
 
     def settled(self) -> str:
         """Wait until all other edges stand by; return the holder."""

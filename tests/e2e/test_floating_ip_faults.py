@@ -2,13 +2,16 @@
 
 import os
 import signal
+import time
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from scripts.benchmarks.visitor import visiting
 from tests.e2e.cluster import Cluster, eventually, pid_of
+from tests.e2e.mesh_network import ip
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan, serving
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
@@ -32,6 +35,22 @@ def other(lan: Lan, node: str) -> str:
 
 def problems(lan: Lan) -> str:
     return lan.shoal("cluster", "status", "--json", status=None)
+
+
+def await_problem(lan: Lan, words: str) -> None:
+    eventually(lambda: problems(lan), lambda text: words in text, pause=2)
+
+
+@contextmanager
+def stopped(lan: Lan, *nodes: str) -> Iterator[None]:
+    """Stop the daemons; containers and keepalived keep running."""
+    for node in nodes:
+        lan.cluster.sandbox("stop", node)
+    try:
+        yield
+    finally:
+        for node in nodes:
+            lan.cluster.sandbox("start", node)
 
 
 def test_unusable_addresses_are_refused_and_change_nothing(lan: Lan) -> None:
@@ -130,14 +149,95 @@ def test_two_holders_are_a_problem_until_they_hear_each_other(lan: Lan) -> None:
     for edge in lan.edges:  # a new holder that still heard the other one could give way
         lan.on_host(edge, "nft", "table", *table, chain)
     try:
-        eventually(
-            lambda: problems(lan), lambda text: "each hold the floating IP" in text, pause=2
-        )
+        await_problem(lan, "w1 and w2 each hold the floating IP")
     finally:
         for edge in lan.edges:
             lan.on_host(edge, "nft", "delete", "table", *table)
     lan.settled()
     lan.await_site()
+
+
+def test_stopped_holder_yields_once_another_node_can_serve(lan: Lan) -> None:
+    first = lan.settled()
+    second = other(lan, first)
+    traefik = pid_of(lan.cluster, second, "shoal-ingress")
+    with stopped(lan, first):
+        os.kill(traefik, signal.SIGSTOP)
+        try:
+            await_problem(lan, f"is held by {first}, which is down")
+            assert f"is held by {first}." in lan.shoal("ingress", "status", status=None)
+            assert lan.holders() == [first]
+        finally:
+            os.kill(traefik, signal.SIGCONT)
+        assert lan.holder_after(first) == second
+        lan.await_site()
+        with stopped(lan, second):
+            pass
+        lan.keeps(second, seconds=5)  # against the priority that `first` has kept
+    assert lan.settled() == second
+
+
+def test_stopped_holder_finishes_its_requests_after_the_move(lan: Lan) -> None:
+    first = lan.settled()
+    with stopped(lan, first), lan.request_in_flight():
+        lan.holder_after(first)
+    assert lan.settled() != first
+
+
+def test_stopped_holder_keeps_the_address_without_a_quorum(lan: Lan) -> None:
+    holder = lan.settled()
+    with stopped(lan, holder, "m1"):
+        lan.keeps(holder, seconds=25)
+        lan.await_site()
+    assert lan.settled() == holder
+
+
+def test_holder_that_is_cut_off_from_the_manager_alone_leaves_one_holder(lan: Lan) -> None:
+    """The manager is a candidate too, so it takes the address when it hears no adverts."""
+    holder, wide = lan.settled(), Lan(lan.cluster, (*lan.edges, "m1"))
+    lan.cluster.docker("m1", "node", "update", "--label-add", "lan=true", "m1")
+    assert wide.settled() == holder
+    rule = f"ip saddr {lan.cluster.hosts[holder]['address']} drop"
+    chain = f"{{ chain in {{ type filter hook prerouting priority -400; {rule}; }}; }}"
+    lan.on_host("m1", "nft", "table", "ip", "test", chain)
+    try:
+        time.sleep(10)
+        remaining = wide.holder_after()
+        wide.keeps(remaining, seconds=5)
+        assert f"is held by {remaining}." in lan.shoal("ingress", "status", status=None)
+    finally:
+        lan.on_host("m1", "nft", "delete", "table", "ip", "test")
+        lan.cluster.docker("m1", "node", "update", "--label-rm", "lan", "m1")
+    eventually(lambda: lan.cluster.containers_on("m1", SERVICE), lambda left: not left)
+    lan.settled()
+
+
+def test_other_machine_with_the_address_is_a_problem(lan: Lan) -> None:
+    holder, words = lan.settled(), (f"{lan.address}/32", "dev", "lo")
+    lan.on_host("m1", "ip", "address", "add", *words)
+    try:
+        await_problem(lan, f"{holder} and another machine each hold")
+    finally:
+        lan.on_host("m1", "ip", "address", "delete", *words)
+    assert lan.settled() == holder
+
+
+def test_keepalived_that_ignores_its_priority_is_a_problem(lan: Lan) -> None:
+    lan.settled()
+    files = {e: lan.cluster.run_directory(e) / "floating-ip/keepalived.conf" for e in lan.edges}
+    texts = {edge: file.read_text() for edge, file in files.items()}
+
+    def reload(path: str) -> None:
+        for edge, file in files.items():
+            file.write_text(texts[edge].replace("/tracked/", path))
+            os.kill(pid_of(lan.cluster, edge, SERVICE), signal.SIGHUP)
+
+    reload("/missing/")
+    try:
+        await_problem(lan, "keepalived on w1 and w2 ignores its priority")
+    finally:
+        reload("/tracked/")
+    lan.settled()
 
 
 def test_address_moves_without_a_manager(lan: Lan) -> None:
@@ -190,3 +290,22 @@ def test_restore_keeps_running_keepalived_and_starts_no_other(
     lan.shoal("ingress", "on")
     lan.settled()
     assert "paused" not in lan.shoal("ingress", "status")
+
+
+def test_standby_takes_over_on_an_interface_that_was_created_again(lan: Lan) -> None:
+    """As after a USB adapter is plugged in again, or a VLAN or a bond is restarted."""
+    first = lan.settled()
+    host = lan.cluster.hosts[second := other(lan, first)]
+    mac = lan.on_host(second, "ip", "-brief", "link", "show", "eth0").split()[2]
+    ip(host["netns"], "link delete eth0")
+    ip(
+        f"shoal-{lan.cluster.name}-link",
+        f"link add {second} type veth peer name eth0 netns {host['netns']}",
+        f"link set {second} master shoal up",
+    )
+    ip(host["netns"], f"link set eth0 address {mac} up")
+    ip(host["netns"], f"address add {host['address']}/24 dev eth0")
+    assert lan.settled() == first
+    lan.set_availability(first, "drain")
+    assert lan.holder_after(first) == second
+    lan.set_availability(first, "active")
