@@ -58,13 +58,10 @@ class MountChildren(TaskOwner):
             message = f"volume {volume} cannot be used: {one_line(failure)}"
             raise InvalidArgument(message, field="HostConfig.Mounts")
 
-    async def exists(self, path: str, title: str = "") -> bool:
-        """Whether a path exists; `OSError` if the mount fails, `Unavailable` if it hangs.
-
-        Messages call the mount `title`, or else by the path.
-        """
+    async def exists(self, path: str) -> bool:
+        """Whether a path exists; `OSError` if the mount fails, `Unavailable` if it hangs."""
         try:
-            await self._run_on(path, "stat", "--dereference", title=title)
+            await self._run_on(path, "stat", "--dereference")
         except (FileNotFoundError, NotADirectoryError):
             return False
         return True
@@ -99,8 +96,8 @@ class MountChildren(TaskOwner):
             return errno.ETIMEDOUT
         return next((number for number in _FAILURES if os.strerror(number) in failure), 0)
 
-    async def _run_on(self, path: str, *command: str, title: str = "") -> None:
-        async with mount_deadline([title or path]):
+    async def _run_on(self, path: str, *command: str) -> None:
+        async with mount_deadline([path]):
             failure = await self._run(path, (*command, "--", path))
         if reason := failure.strip().rpartition(": ")[2]:
             numbers = (number for number in errno.errorcode if os.strerror(number) == reason)

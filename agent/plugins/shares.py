@@ -99,7 +99,7 @@ class Shares:
 
         Raises:
             ShareNotMounted: a share is missing or disconnected.
-            Unavailable: a share hangs.
+            Unavailable: an automount hangs.
         """
         for bound in paths:
             found = await self._find(bound)
@@ -177,16 +177,10 @@ class Shares:
         """Access a share, which makes an automount mount it and shows a lost connection."""
         point = holder.mount_point
         if holder.filesystem != AUTOMOUNT:
-            try:
-                await self._children.exists(f"{point}/.", title=bound.path)
-            except OSError as error:
-                if (
-                    error.errno in _DISCONNECTED
-                ):  # the runtime reports others, in Docker's words
-                    cause = f"is disconnected ({error.strerror}): mount it again"
-                    raise ShareNotMounted(
-                        bound, Share(point, holder.filesystem), cause
-                    ) from error
+            # A share that is slow or hangs is mounted: the runtime has a deadline for it.
+            if (error := await self._children.check(str(point))) in _DISCONNECTED:
+                cause = f"is disconnected ({os.strerror(error)}): mount it again"
+                raise ShareNotMounted(bound, Share(point, holder.filesystem), cause)
             return found
         if "indirect" in holder.options.split(","):  # each name in it is a share
             if found.real == point:
@@ -204,7 +198,7 @@ class Shares:
             retry_at, failure = self._failed_automounts.pop(point, (0.0, ""))
             if monotonic() >= retry_at:
                 try:
-                    exists = await self._children.exists(f"{point}/.", title=str(point))
+                    exists = await self._children.exists(f"{point}/.")
                     failure = "" if exists else os.strerror(errno.ENOENT)
                 except OSError as error:
                     failure = str(error.strerror)

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.api.host_paths import path_states
+from agent.plugins import mount_children
 from agent.plugins.shares import BoundPath, ShareNotMounted
 from shoal.common.linux import libc
 from shoal.model.api.host_paths import PathKind, PathState
@@ -73,7 +74,10 @@ async def test_share_whose_server_has_died_is_waited_for(
                 await shares.check([BoundPath(f"{nas}/photos")])
 
 
-async def test_hung_share_delays_only_its_own_paths(tmp_path: Path, nas: Path) -> None:
+async def test_hung_share_counts_as_mounted_and_delays_only_its_own_paths(
+    tmp_path: Path, nas: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mount_children, "_CHECK_SECONDS", 1.0)
     (tmp_path / "fstab").write_text(f"a: {nas} fuse rw\nb: {nas}/below nfs rw\n")
     try:
         async with make_shares(tmp_path) as shares, asyncio.TaskGroup() as group:
@@ -81,8 +85,8 @@ async def test_hung_share_delays_only_its_own_paths(tmp_path: Path, nas: Path) -
                 hung = group.create_task(shares.check([BoundPath(f"{nas}/photos")]))
                 await shares.remember([f"{nas}/photos"])
                 await shares.check([BoundPath(str(tmp_path / "state"))])
-                assert not (await asyncio.wait([hung], timeout=0.2))[0]
-                hung.cancel()
+                assert not hung.done()
+                await hung
     finally:
         libc.detach_mount(nas)
 
