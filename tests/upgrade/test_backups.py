@@ -10,7 +10,7 @@ import pytest
 
 from tests.e2e.cluster import Cluster, build_images, eventually
 from tests.upgrade.user import User
-from tests.upgrade.versions import TODAY, Version
+from tests.upgrade.versions import TODAY, Version, since_second
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 
@@ -49,7 +49,7 @@ def check_restored(cluster: Cluster, host: str) -> None:
     assert in_volume(cluster, host, "cat /data/row") == "kept"
 
 
-@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
+@since_second
 def test_backup_files_of_a_release_are_restored_on_a_new_host(user, release) -> None:
     cluster = user.cluster
     user.shoal("backup", "cluster.backup")

@@ -1,7 +1,9 @@
-"""`shoal cluster create --from` with the backups and the hosts of the last release."""
+"""`shoal cluster create --from` with the backups and the hosts of earlier releases."""
 
 import os
 import shutil
+from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -9,12 +11,14 @@ from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_cluster_from_backup import COMPOSE, DOCKERFILE, rows, write
 from tests.tools import tool
-from tests.upgrade.versions import TODAY
+from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
 
 
-def test_backups_without_mesh_and_images_name_the_apps_to_deploy(third, tmp_path, monkeypatch):
+@pytest.fixture
+def hosts(release: Version, tmp_path: Path, monkeypatch) -> Iterator[MeshCluster]:
+    """A release's manager `m1`, which has backed up the app `shop`, and a spare host `m2`."""
     tool("restic")
     monkeypatch.setenv("SHOAL_BACKUP_PASSPHRASE", "a phrase for this test")
     project, place = tmp_path / "shop", tmp_path / "backups"
@@ -23,7 +27,7 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(third, tmp_path
     (project / "compose.yaml").write_text(COMPOSE.replace("node.labels.disk==ssd", ""))
     shutil.copy(tool("busybox"), project)
     hosts = MeshCluster(f"f{os.getpid() % 100000}")
-    hosts.shoal = (str(third.shoal),)
+    hosts.shoal = (str(release.shoal),)
     try:
         hosts.up(2, 0, "--mesh", "--bare")
         hosts.docker("m1", "swarm", "init", "--advertise-addr", hosts.hosts["m1"]["address"])
@@ -35,20 +39,39 @@ def test_backups_without_mesh_and_images_name_the_apps_to_deploy(third, tmp_path
                 write(hosts, "m1", "saved")
             done = hosts.run_shoal("m1", *command)
             assert done.returncode == 0, done.stderr
-        create = "cluster", "create", "--from", str(place), "m2"
-        with ssh_hosts(hosts.plan) as laptop:
-            assert "too old for --from" in laptop.refused(*create)
-        assert not hosts.call("m2", "/info")["Swarm"]["NodeID"]
-
-        hosts.sandbox("stop", "m2")
-        hosts.shoal = (str(TODAY.shoal),)
-        hosts.sandbox("start", "m2")
-        with ssh_hosts(hosts.plan) as laptop:
-            done = laptop.run("shoal", *create)
-            assert done.returncode == 1
-            assert "No backup has the images of shop: run `shoal deploy`" in done.stdout
-            laptop.shoal("deploy", cwd=project)
-            assert "Running: shop" in laptop.shoal(*create)
-        assert rows(hosts, "m2") == {"saved"}
+        yield hosts
     finally:
         hosts.sandbox("down")
+
+
+def upgrade_spare_host(hosts: MeshCluster) -> None:
+    hosts.sandbox("stop", "m2")
+    hosts.shoal = (str(TODAY.shoal),)
+    hosts.sandbox("start", "m2")
+
+
+@pytest.mark.parametrize("release", ["third"], indirect=True)
+def test_backups_without_mesh_and_images_name_the_apps_to_deploy(hosts, tmp_path):
+    create = "cluster", "create", "--from", str(tmp_path / "backups"), "m2"
+    with ssh_hosts(hosts.plan) as laptop:
+        assert "too old for --from" in laptop.refused(*create)
+    assert not hosts.call("m2", "/info")["Swarm"]["NodeID"]
+
+    upgrade_spare_host(hosts)
+    with ssh_hosts(hosts.plan) as laptop:
+        done = laptop.run("shoal", *create)
+        assert done.returncode == 1
+        assert "No backup has the images of shop: run `shoal deploy`" in done.stdout
+        laptop.shoal("deploy", cwd=tmp_path / "shop")
+        assert "Running: shop" in laptop.shoal(*create)
+    assert rows(hosts, "m2") == {"saved"}
+
+
+@pytest.mark.parametrize("release", ["fourth"], indirect=True)
+def test_backups_with_images_bring_the_app_back_without_its_project(hosts, tmp_path):
+    shutil.rmtree(tmp_path / "shop")
+    upgrade_spare_host(hosts)
+    with ssh_hosts(hosts.plan) as laptop:
+        said = laptop.shoal("cluster", "create", "--from", str(tmp_path / "backups"), "m2")
+    assert "Running: shop" in said
+    assert rows(hosts, "m2") == {"saved"}

@@ -71,7 +71,7 @@ class Container:
 
 
 def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
-    host: Cluster, third: Version
+    host: Cluster, third: Version, fourth: Version
 ) -> None:
     def await_answers() -> None:
         eventually(lambda: [container.resolves() for container in containers], all)
@@ -93,5 +93,5 @@ def test_names_resolve_after_upgrade_agent_crash_and_downgrade(
             await_answers()
             os.kill(host.pids("m1")["agent"], signal.SIGKILL)
             await_answers()
-        restart_with(third)
-        restart_with(TODAY)
+        for version in (fourth, third, TODAY):
+            restart_with(version)

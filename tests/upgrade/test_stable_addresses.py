@@ -30,7 +30,7 @@ def host(third: Version) -> Iterator[Cluster]:
 
 
 def test_connections_survive_upgrade_and_downgrade(
-    host: Cluster, third: Version, tmp_path: Path
+    host: Cluster, third: Version, fourth: Version, tmp_path: Path
 ) -> None:
     def in_namespace(service: str) -> socket.socket:
         made = inside(f"/proc/{pid_of(host, 'm1', f'{APP}_{service}')}/ns/net", socket.socket)
@@ -47,7 +47,7 @@ def test_connections_survive_upgrade_and_downgrade(
                 host.sandbox("stop", "m1")
                 host.shoal = (str(version.shoal),)
                 host.sandbox("start", "m1")
-                is_new = version is TODAY
+                is_new = version is not third
                 eventually(
                     partial(app.source, "m1"), lambda seen: seen and (seen == address) == is_new
                 )
@@ -63,5 +63,5 @@ def test_connections_survive_upgrade_and_downgrade(
     restart_with(TODAY)
     host.docker("m1", "service", "update", "--force", "-q", f"{APP}_db")
     app.check("m1", address)
-    restart_with(third)
-    restart_with(TODAY)
+    for version in (fourth, third, TODAY):
+        restart_with(version)
