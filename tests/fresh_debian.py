@@ -21,7 +21,7 @@ _ENTER = f"""
 mount --bind "$1" "$1"; cd "$1"
 for name in proc sys dev; do mount --rbind /$name $name; done
 mount -t tmpfs -o mode=755 none run; mkdir run/lock; mount --bind /run/lock run/lock
-mkdir -p .old; pivot_root . .old; cd /{_CHECKOUT}; umount -l /.old
+pivot_root . mnt; cd /{_CHECKOUT}; umount -l /mnt
 mount --make-rshared /
 exec sh -ec "$2"
 """
