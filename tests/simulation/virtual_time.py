@@ -111,6 +111,15 @@ def run_virtually(main: Coroutine[Any, Any, T]) -> T:
         return runner.run(main)
 
 
+def virtual_test(main: Callable[[], Coroutine[Any, Any, None]]) -> Callable[[], None]:
+    """Return a test that runs in virtual time. Unlike a lambda, it can have markers."""
+
+    def test() -> None:
+        run_virtually(main())
+
+    return test
+
+
 class VirtualClock:
     """Implements `shoal.common.clock.Clock` with the time of the running event loop."""
 

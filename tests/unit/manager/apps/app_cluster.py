@@ -39,7 +39,7 @@ from shoal.model.ids import NodeID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.states import TaskState
-from tests.simulation.virtual_time import VirtualClock, run_virtually
+from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import Manager, running_manager
 from tests.unit.manager.apps.node_files import NodeFiles
@@ -277,4 +277,4 @@ def simulated(test: Callable[[AppCluster], Awaitable[None]]) -> Callable[[], Non
             finally:
                 stop_listening()
 
-    return lambda: run_virtually(run())
+    return virtual_test(run)

@@ -41,7 +41,7 @@ from shoal.model.volume_jobs import Tested
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 from tests.controllers import run_controller
-from tests.simulation.virtual_time import VirtualClock, run_virtually
+from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import HOSTNAMES, ME, running_manager
 from tests.unit.manager.apps.app_cluster import AppCluster
@@ -346,4 +346,4 @@ def simulated(test):
         async with backed_up_apps() as apps:
             await test(apps)
 
-    return lambda: run_virtually(run())
+    return virtual_test(run)

@@ -20,7 +20,7 @@ from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.errors import FailedPrecondition
 from tests.controllers import run_controller
 from tests.integration.compose.settings_app import SettingsApp
-from tests.simulation.virtual_time import VirtualClock, run_virtually
+from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.manager_api import CLUSTER
 from tests.unit.manager.backup import backed_up_apps as base
 
@@ -198,7 +198,7 @@ async def defined_apps(place: Place):
 
 
 def with_place(test):
-    return lambda: run_virtually(test(Place()))
+    return virtual_test(lambda: test(Place()))
 
 
 async def back_up_shop(old) -> None:

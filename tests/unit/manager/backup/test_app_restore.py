@@ -17,7 +17,7 @@ from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from shoal.model.volume_backups import VolumeBackupRecord
 from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
-from tests.simulation.virtual_time import run_virtually
+from tests.simulation.virtual_time import virtual_test
 from tests.unit.manager.backup.backed_up_apps import (
     CREDENTIALS,
     DESTINATION,
@@ -327,7 +327,7 @@ def on_new_cluster(test):
         async with backed_up_apps(old.storage) as apps:
             await test(apps)
 
-    return lambda: run_virtually(run())
+    return virtual_test(run)
 
 
 @on_new_cluster
