@@ -8,6 +8,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[1]
 ENDS_WITH_CALLER = ("setpriv", "--pdeathsig", "KILL")
 # No mount or process outlives the command or its caller, however they exit.
+# Debian 13's mmdebstrap would also make all mounts of the machine private.
 _CONFINED = (*ENDS_WITH_CALLER, "unshare", "--mount-proc", "--pid", "--kill-child")
 
 

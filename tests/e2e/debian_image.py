@@ -5,6 +5,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from tests.debian_root import run_logged
 from tests.e2e.cluster import ROOT, Cluster
 from tests.project_files import write_files
 
@@ -57,8 +58,8 @@ def debian_archive(packages: str = _PACKAGES) -> Path:
 
 
 def _make(root: Path, archive: Path, packages: str) -> None:
-    extract = ["mmdebstrap", "--quiet", "--variant=extract", f"--include={packages}"]
-    subprocess.run([*extract, "bookworm", root], check=True)
+    extract = ("mmdebstrap", "--variant=extract", f"--include={packages}")
+    run_logged(root.with_name("log"), *extract, "bookworm", str(root))
     subprocess.run(["chroot", root, "/bin/busybox", "--install", "-s", "/bin"], check=True)
     write_files(root, _FILES)
     (root / "usr/bin/start-postgres").chmod(0o755)
