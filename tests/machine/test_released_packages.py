@@ -15,7 +15,7 @@ from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.machine.test_package_upgrade import LIVES, RUNNING, install
 from tests.packages import build_native
 from tests.scratch_system import ScratchSystem, connect, scratch_system
-from tests.upgrade.versions import SECOND, THIRD, unpack
+from tests.upgrade.versions import FOURTH, SECOND, THIRD, unpack
 
 pytestmark = [
     pytest.mark.root,
@@ -46,7 +46,10 @@ def released_package(commit: str) -> Path:
 @pytest.fixture
 def host(package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
     """A manager of 0.2.0 with one task."""
-    files = [*map(released_package, (SECOND, THIRD)), ROOT / "build/images/busybox-latest.tar"]
+    files = [
+        *map(released_package, (SECOND, THIRD, FOURTH)),
+        ROOT / "build/images/busybox-latest.tar",
+    ]
     with scratch_system(release_root("bookworm"), tmp_path / "m1", systemd=True) as system:
         connect([system])
         system.bring(*files)
@@ -57,7 +60,9 @@ def host(package: Path, tmp_path: Path) -> Iterator[ScratchSystem]:
         yield system
 
 
-def test_0_2_upgrades_directly_and_returns_through_0_3(host, package, tmp_path) -> None:
+def test_each_release_upgrades_directly_and_returns_one_version_at_a_time(
+    host, package, tmp_path
+) -> None:
     def check_runs(version: str) -> None:
         assert host.run(RUNNING) == f"Shoal {version}"
         host.until("docker service ls | grep 1/1")
@@ -71,12 +76,17 @@ def test_0_2_upgrades_directly_and_returns_through_0_3(host, package, tmp_path) 
     assert (
         host.run(f"test -x /usr/sbin/keepalived; {_KEEPALIVED_STATE}") == "inactive\ndisabled"
     )
-    assert said.index("downgrade to 0.3.0 first") < said.index("Uploading")
+    assert said.index("downgrade to 0.4.0 and then to 0.3.0 first") < said.index("Uploading")
     check_runs(__version__)
-    assert "downgrade all nodes to 0.3.0 first" in host.run(f"! {install('0.2.0')}")
+    assert "to 0.4.0 and then to 0.3.0 first" in host.run(f"! {install('0.2.0')}")
+    assert "downgrade all nodes to 0.4.0 first" in host.run(f"! {install('0.3.0')}")
     check_runs(__version__)
-    for version in ("0.3.0", "0.2.0", "0.3.0"):
+    for version in ("0.4.0", "0.3.0", "0.2.0", "0.3.0"):
         host.run(install(version))
         check_runs(version)
+    assert "downgrade to 0.4.0 first" in laptop.shoal(*upgrade)
+    check_runs(__version__)
+    host.run(install("0.4.0"))
+    check_runs("0.4.0")
     assert "downgrade" not in laptop.shoal(*upgrade)
     check_runs(__version__)

@@ -149,7 +149,9 @@ def check_rules(shop: App, values: str) -> None:
 
 
 @pytest.mark.parametrize("release", ["second", "third"], indirect=True)
-def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release, third):
+def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
+    user, release, third, fourth
+):
     cluster, shop, blog = user.cluster, App(user, "shop"), App(user, "blog")
     has_settings = release.commit == THIRD
     db, level = ("two", "debug") if has_settings else ("one", "info")
@@ -168,6 +170,7 @@ def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(user, release
     assert (shop.history(), cluster.containers()) == (history, containers)
     check_rules(shop, f"{db} {level}")
 
+    install(cluster, fourth)
     install(cluster, third)
     shop.shoal("env", "set", "DB=three")
     shop.deploy("6", "1")

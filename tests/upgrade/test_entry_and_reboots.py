@@ -243,16 +243,18 @@ def use_the_old_client(shop: Shop) -> None:
     assert entry() == traefiks
 
 
-def go_back(shop: Shop) -> None:
+def go_back(shop: Shop, step: Version) -> None:
     """Nothing is turned off first. The worker gives the address up; the manager freezes all."""
     cluster, lan = shop.cluster, shop.lan
     holder = lan.settled()
+    shop.switch(holder, step)
     shop.switch(holder, shop.old)
     lan.holder_after(holder)
     eventually(partial(cluster.containers_on, holder, SERVICE), lambda left: not left)
     shop.check_features_are_on()
 
     running, records = cluster.containers(), shop.knot.records()
+    shop.switch("m1", step)
     shop.switch("m1", shop.old)
     assert "No changes" in shop.deploy(shop.old)
     shop.await_site(lan.address)
@@ -270,13 +272,13 @@ def go_back(shop: Shop) -> None:
 @pytest.mark.root
 @pytest.mark.e2e
 @pytest.mark.timeout(1800)
-def test_app_on_the_ingress_through_upgrade_and_downgrade(shop: Shop) -> None:
+def test_app_on_the_ingress_through_upgrade_and_downgrade(shop: Shop, fourth: Version) -> None:
     use_the_new_client(shop)
     upgrade_host_by_host(shop)
     deploy_from_git(shop)
     use_the_new_features(shop)
     use_the_old_client(shop)
-    go_back(shop)
+    go_back(shop, fourth)
     for host in HOSTS:
         assert "Traceback" not in log_of(shop.cluster, host)
 

@@ -17,6 +17,7 @@ from tests.upgrade.belongings import OWNERS, PORT, bring
 from tests.upgrade.canary_and_volumes import CanaryAndVolumes
 from tests.upgrade.difference import lost
 from tests.upgrade.inventory import Inventory, inventory
+from tests.upgrade.switching import check_no_daemon_failed, logged, take
 from tests.upgrade.user import User
 from tests.upgrade.versions import FIRST, SECOND, THIRD, TODAY, Version
 from tests.volume_watchdog import watchdog
@@ -60,22 +61,11 @@ def added_data(
 @pytest.fixture
 def blog(cluster, release, added_data, tmp_path) -> CanaryAndVolumes | None:
     """The data that 0.3.0 added; None for the releases before it."""
-    if release.commit != THIRD:
+    if release.commit in (FIRST, SECOND):
         return None
     data = CanaryAndVolumes(User(cluster, tmp_path / "blog"))
     data.create()
     return data
-
-
-def take(cluster: Cluster, host: str, version: Version) -> None:
-    """Restart a host's daemons with this version."""
-    cluster.sandbox("stop", host)
-    cluster.shoal = (str(version.shoal),)
-    cluster.sandbox("start", host)
-    running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()
-    assert str(version.shoal) in running.split("\0")
-    eventually(lambda: cluster.node_state("m2", host), lambda state: state == "Ready")
-    assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
 
 
 def use(cluster: Cluster, one: str, other: str) -> None:
@@ -165,14 +155,6 @@ def check_that_it_starts_anew(cluster: Cluster) -> None:
         eventually(partial(cluster.get, host, 8097), lambda said: "demo/web:1" in said)
 
 
-def logged(cluster: Cluster, text: str) -> list[str]:
-    """Return the log lines of all hosts' daemons that contain this text."""
-    logs = (
-        cluster.run_directory(host).with_name("state") / "host.log" for host in cluster.hosts
-    )
-    return [line for log in logs for line in log.read_text().splitlines() if text in line]
-
-
 def mesh_inventory(cluster: MeshCluster) -> Inventory:
     """Return each host's IP address and keys on the mesh, once all hosts reach each other."""
     if not cluster.plan.mesh:
@@ -214,13 +196,10 @@ def nothing_lost(
     check_that_it_starts_anew(cluster)
     for part in filter(None, data):
         part.check_usable()
-    failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
-    # gRPC may also log a session that is cancelled when its manager stops
-    unexpected = [line for line in failures if "CancelledError" not in line]
-    assert not unexpected, "\n".join(unexpected)
+    check_no_daemon_failed(cluster)
 
 
-@pytest.mark.parametrize(("release", "network"), [("third", "mesh")], indirect=["release"])
+@pytest.mark.parametrize(("release", "network"), [("fourth", "mesh")], indirect=["release"])
 def test_upgrade_from_the_last_release_loses_nothing(cluster, added_data, blog) -> None:
     with nothing_lost(cluster, blog, added_data):
         for host in ("m2", "m3", "m1", "w1", "w2"):  # as `shoal cluster upgrade` does
@@ -231,23 +210,24 @@ def test_upgrade_from_the_last_release_loses_nothing(cluster, added_data, blog) 
 @pytest.mark.release
 @pytest.mark.parametrize(
     ("release", "network"),
-    [("first", "plain"), ("second", "plain"), ("third", "plain"), ("third", "mesh")],
+    [
+        ("first", "plain"),
+        ("second", "plain"),
+        ("third", "plain"),
+        ("third", "mesh"),
+        ("fourth", "plain"),
+        ("fourth", "mesh"),
+    ],
     indirect=["release"],
 )
 def test_rolling_upgrade_loses_no_data_and_no_request(
-    cluster, release, third, added_data, blog
+    cluster, release, third, fourth, added_data, blog
 ) -> None:
-    is_second = release.commit == SECOND
+    steps = {SECOND: (fourth, third), THIRD: (fourth,)}.get(release.commit, ())
     with nothing_lost(cluster, blog, added_data):
         take(cluster, "w1", TODAY)
-        if is_second:  # it admits no manager of this version, so the promotion waits for m2
-            cluster.docker("m2", "node", "promote", "w1")
-            eventually(partial(logged, cluster, "is too far from the managers' 0.2.0"), bool)
-            take(cluster, "m2", TODAY)
-            change_role(cluster, "w1")
-        else:
-            change_role(cluster, "w1")  # it joins managers of the release
-            take(cluster, "m2", TODAY)
+        change_role(cluster, "w1")  # it joins managers of the release
+        take(cluster, "m2", TODAY)
         use(cluster, "m2", "m1")
         if added_data:
             added_data.check_deploy_through("m2")  # the leader is still of the release
@@ -257,7 +237,7 @@ def test_rolling_upgrade_loses_no_data_and_no_request(
         take(cluster, "m1", TODAY)
         take(cluster, "m3", TODAY)
         end_slow_update(cluster)
-        step_back(cluster, "m3", *([third] if is_second else []), release)
+        step_back(cluster, "m3", *steps, release)
         assert cluster.leader("m2") != "m3"
         use(cluster, "m3", "m1")
         change_role(cluster, "w2")  # a host of the release joins managers of this version

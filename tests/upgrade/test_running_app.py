@@ -182,7 +182,9 @@ def shop(third: Version, tmp_path: Path) -> Iterator[Shop]:
         cluster.sandbox("down")
 
 
-def test_app_runs_through_upgrade_and_downgrade(shop: Shop, third: Version) -> None:
+def test_app_runs_through_upgrade_and_downgrade(
+    shop: Shop, third: Version, fourth: Version
+) -> None:
     address = shop.addresses["db"]
     shop.switch("w1", TODAY)
     shop.check_both_clients()
@@ -203,8 +205,9 @@ def test_app_runs_through_upgrade_and_downgrade(shop: Shop, third: Version) -> N
             assert connections.sources_of_new() == {shop.addresses[client]}
     shop.check_both_clients()
 
-    shop.switch("w1", third)
-    shop.switch("m1", third)
+    for version in (fourth, third):
+        shop.switch("w1", version)
+        shop.switch("m1", version)
     assert shop.run("db", "hostname -i") == address
     shop.restart("db")
     assert shop.run("db", "cat /config/db.conf /config/state") == "2written"

@@ -1,0 +1,39 @@
+"""Changes the version of a sandbox's hosts, and reads what their daemons have logged."""
+
+from pathlib import Path
+
+from tests.e2e.cluster import Cluster, eventually
+from tests.upgrade.versions import RELEASES, Version
+
+
+def take(cluster: Cluster, host: str, version: Version) -> None:
+    """Restart a host's daemons with this version."""
+    cluster.sandbox("stop", host)
+    cluster.shoal = (str(version.shoal),)
+    cluster.sandbox("start", host)
+    running = Path(f"/proc/{cluster.pids(host)['host']}/cmdline").read_text()
+    assert str(version.shoal) in running.split("\0")
+    eventually(lambda: cluster.node_state("m2", host), lambda state: state == "Ready")
+    assert cluster.call(host, "/version")["Platform"]["Name"] == f"Shoal {version.number}"
+
+
+def logged(cluster: Cluster, text: str) -> list[str]:
+    """Return the log lines of all hosts' daemons that contain this text."""
+    logs = (
+        cluster.run_directory(host).with_name("state") / "host.log" for host in cluster.hosts
+    )
+    return [line for log in logs for line in log.read_text().splitlines() if text in line]
+
+
+def _is_late_request_to_a_release(line: str) -> bool:
+    """Whether an agent before 0.5 has logged a request that arrived while it was stopping."""
+    is_of_release = any(f"/{commit}-" in line for commit in RELEASES)
+    return is_of_release and '"TaskGroup <TaskGroup entered> is finished"' in line
+
+
+def check_no_daemon_failed(cluster: Cluster) -> None:
+    failures = logged(cluster, '"exception"') + logged(cluster, '"cause": "exit status 1"')
+    # gRPC may also log a session that is cancelled when its manager stops
+    unexpected = [line for line in failures if "CancelledError" not in line]
+    unexpected = [line for line in unexpected if not _is_late_request_to_a_release(line)]
+    assert not unexpected, "\n".join(unexpected)
