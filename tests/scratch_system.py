@@ -24,9 +24,10 @@ _ENVIRONMENT = {
     "DEBIAN_FRONTEND": "noninteractive",
     "container": "other",
 }
-# Containers' overlays cannot be on an overlay, so new directories of /var/lib are on a tmpfs.
+_IN_MEMORY = 'mount -t tmpfs none "$PWD"; cd "$PWD"'
+# Containers' overlays cannot be on an overlay, so new directories of /var/lib are beside it.
 _SET_UP = """
-mount -t tmpfs none "$PWD"; cd "$PWD"; mkdir upper work root lib
+mkdir -p upper work root lib
 mount -t overlay -o "lowerdir=$1,upperdir=upper,workdir=work" none root
 for each in dpkg apt systemd; do
     mkdir -p lib/$each root/var/lib/$each; mount --bind root/var/lib/$each lib/$each
@@ -46,11 +47,11 @@ echo "$2" >/etc/hostname; hostname "$2"
 rm -f /usr/bin/crun  # unlike runc it needs CAP_SYS_RESOURCE, which some machines lack
 """
 _WITHOUT_INIT = "echo up; read line"
-_WITH_SYSTEMD = """
+_WITHOUT_SERVICES = """
 rm -rf /lib/systemd/system/*.wants /etc/systemd/system/*.wants /etc/fstab
 systemctl -q add-wants sysinit.target systemd-journald.service
-echo up; exec /lib/systemd/systemd </dev/null >/dev/null 2>&1
 """
+_WITH_SYSTEMD = "echo up; exec /lib/systemd/systemd </dev/null >/dev/null 2>&1"
 
 
 class Shell(ABC):
@@ -79,8 +80,9 @@ class Shell(ABC):
 class ScratchSystem(Shell):
     """A running system; `pid` is its init process."""
 
-    def __init__(self, pid: int, group: Path) -> None:
+    def __init__(self, pid: int, group: Path, holder: "subprocess.Popen[bytes]") -> None:
         self.pid = pid
+        self._holder = holder
         self._group = group
 
     def bring(self, *files: Path) -> None:
@@ -88,15 +90,28 @@ class ScratchSystem(Shell):
         for file in files:
             shutil.copy(file, f"/proc/{self.pid}/root/tmp")
 
-    def command(self, *words: str) -> list[str]:
+    def command(self, *words: str, is_online: bool = False) -> list[str]:
         """Return the command that runs a program inside."""
-        enter = ("nsenter", "--target", str(self.pid), "--net", *_NAMESPACES)
-        return _in_group(self._group / "shell", (*enter, *words))
+        enter = ("nsenter", "--target", str(self.pid), *([] if is_online else ["--net"]))
+        return _in_group(self._group / "shell", (*enter, *_NAMESPACES, *words))
+
+    def download(self, script: str) -> None:
+        """Run a script on this machine's network. It must install and start nothing."""
+        done = self._shell(script, self.patience, is_online=True)
+        assert done.returncode == 0, f"{script}\n{done.stdout}"
+
+    def shut_down(self, order: str) -> None:
+        """Run a command such as `reboot`, and wait until systemd has ended."""
+        done = self._shell(order, self.patience)
+        assert done.returncode <= 0, done.stdout  # the shutdown may kill the command
+        self._holder.wait(self.patience)
 
     @override
-    def _shell(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]:
+    def _shell(
+        self, script: str, seconds: float, *, is_online: bool = False
+    ) -> subprocess.CompletedProcess[str]:
         return subprocess.run(
-            self.command("bash", "-ec", f"cd /tmp\n{script}"),
+            self.command("bash", "-ec", f"cd /tmp\n{script}", is_online=is_online),
             env=_ENVIRONMENT,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -109,19 +124,23 @@ class ScratchSystem(Shell):
 
 @contextlib.contextmanager
 def scratch_system(
-    root: Path, place: Path, *, systemd: bool, is_online: bool = False
+    root: Path, place: Path, *, systemd: bool, is_online: bool = False, has_disk: bool = False
 ) -> Iterator[ScratchSystem]:
     """Start a system named after the new directory `place`.
 
     An online system shares this machine's network to download packages: run no host in it.
+    One that `has_disk` keeps its files in `place`, and boots from them at its next start.
     """
     assert not (systemd and is_online)
-    place.mkdir()
+    is_new = not place.exists()
+    place.mkdir(exist_ok=has_disk)
     name = f"scratch-{os.getpid()}-{place.name}"
     group = cgroups.hierarchies()[0] / name
     # A cgroup with processes cannot delegate controllers.
     leave = "mkdir /sys/fs/cgroup/init.scope; echo 1 >/sys/fs/cgroup/init.scope/cgroup.procs\n"
-    script = _SET_UP + leave + (_WITH_SYSTEMD if systemd else _WITHOUT_INIT)
+    script = ("" if has_disk else _IN_MEMORY) + _SET_UP + leave
+    script += _WITHOUT_SERVICES if systemd and is_new else ""
+    script += _WITH_SYSTEMD if systemd else _WITHOUT_INIT
     unshare = ("unshare", *([] if is_online else ["--net"]), *_NAMESPACES, "--kill-child")
     command = _in_group(group, (*unshare, "bash", "-ec", script, "init", str(root), place.name))
     pipe = subprocess.PIPE
@@ -133,10 +152,10 @@ def scratch_system(
             assert holder.stdout.readline() == b"up\n"
             cgroups.join(f"{name}/shell", holder.pid)
             pid = int(subprocess.check_output(["pgrep", "-P", str(holder.pid)]))
-            system = ScratchSystem(pid, group)
+            system = ScratchSystem(pid, group, holder)
             if not is_online:
                 system.run("ip link set lo up")
-            if systemd:
+            if systemd and is_new:  # later, services may wait for the network
                 system.until("systemctl is-active multi-user.target")
             yield system
         finally:
