@@ -7,7 +7,7 @@ load from other tests causes no timeouts inside it.
 import contextlib
 import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from typing_extensions import override
@@ -32,11 +32,18 @@ _KERNEL_FLAGS = (
 
 
 class Machine(Shell):
-    """A running machine. A loopback port is forwarded to its ssh server."""
+    """A running machine. A loopback port is forwarded to its ssh server.
+
+    Attributes:
+        ports: the loopback port that is forwarded to each further `ADDRESS:PORT` on its LAN.
+    """
 
     patience = 3600
 
-    def __init__(self, image: Image, directory: Path, memory_mb: int) -> None:
+    def __init__(
+        self, image: Image, directory: Path, memory_mb: int, forwarded: Sequence[str] = ()
+    ) -> None:
+        self.ports = {target: free_port() for target in forwarded}
         self._image = image
         self._memory_mb = memory_mb
         self._console = directory / "console"
@@ -50,6 +57,7 @@ class Machine(Shell):
         """Start an emulator for one boot; after a reset it would be several times slower."""
         image = self._image
         network = f"user,id=n0,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22"
+        network += "".join(f",hostfwd=tcp:127.0.0.1:{p}-{to}" for to, p in self.ports.items())
         # Vector instructions are slow to emulate.
         command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "Nehalem,+rdrand"]
         command += ["-icount", "shift=0", "-m", str(self._memory_mb), "-no-reboot"]
@@ -153,9 +161,11 @@ _ENVIRONMENT = "DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8"
 
 
 @contextlib.contextmanager
-def running(image: Image, directory: Path, memory_mb: int = _MEMORY_MB) -> Iterator[Machine]:
+def running(
+    image: Image, directory: Path, memory_mb: int = _MEMORY_MB, forwarded: Sequence[str] = ()
+) -> Iterator[Machine]:
     """Boot a machine on which the package is not installed yet."""
-    machine = Machine(image, directory, memory_mb)
+    machine = Machine(image, directory, memory_mb, forwarded)
     try:
         machine.await_boot()
         yield machine

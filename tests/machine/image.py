@@ -8,7 +8,7 @@ import hashlib
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -23,6 +23,8 @@ CHECKOUT = "/opt/shoal"
 _KEPT = ROOT / "build" / "machine"
 RELEASES = {"bookworm": "3.11", "trixie": "3.13"}
 """Debian 12 and 13, with their Pythons."""
+TESTING = "testing"
+"""Debian testing. It changes daily: delete `build/machine` to get the current one."""
 TEST_PACKAGES = "conntrack curl iptables"
 TEST_LIBRARIES = "/opt/test-libraries"
 _LIBRARIES = "pytest pytest-asyncio pytest-timeout looptime blockbuster dnslib"
@@ -33,10 +35,13 @@ _DEPENDENCIES = f"python3 {' '.join(HOST_PACKAGES)}"
 _DOWNLOAD = f"""
 apt-get -qq install --download-only {_DEPENDENCIES} {TEST_PACKAGES}
 cd /tmp
-kernel=$(apt-cache depends linux-image-cloud-amd64 | grep -om1 'linux-image-[0-9].*')
-apt-get -qq download $kernel
-dpkg-deb --fsys-tarfile linux-image-*.deb | tar -x --keep-directory-symlink -C /
-rm linux-image-*.deb
+newest=linux-image-cloud-$(dpkg --print-architecture)
+kernel=$(apt-cache depends $newest | grep -om1 'linux-image-[0-9].*')
+parts=$(apt-cache depends $kernel | sed -nE 's/.*Depends: (linux-(base|binary|modules)-)/\\1/p')
+apt-get -qq download $kernel $parts
+for part in linux-*.deb; do
+    dpkg-deb --fsys-tarfile $part | tar -x --keep-directory-symlink -C /; rm $part
+done
 depmod $(ls /lib/modules)
 """
 _DISK_SIZE = "4G"
@@ -56,8 +61,7 @@ ExecStart=ip route add default dev eth0
 [Install]
 WantedBy=multi-user.target
 """
-# Each program that starts at boot costs up to a second of the emulator.
-_SERVICES = """
+SHORT_BOOT = f"""
 systemctl enable eth0 ssh
 systemctl disable apparmor
 systemd-machine-id-setup
@@ -65,7 +69,9 @@ cd /lib/systemd
 rm system-generators/* system/multi-user.target.wants/*
 rm -rf system/timers.target.wants /etc/systemd/system/timers.target.wants
 rm $(ls system/sysinit.target.wants/* | grep -vE 'journald|udevd|sysctl|tmpfiles|static-nodes')
+cd {CHECKOUT}
 """
+"""Leaves only the network and sshd: each program costs up to a second of the emulator."""
 _CHROOT = """
 mount -t proc none "$1/proc"; mount --rbind /dev "$1/dev"
 exec chroot "$1" sh -ec "$2"
@@ -87,20 +93,25 @@ def sources() -> list[str]:
 
 def image(release: str, package: Path, preparation: str, directory: Path) -> Image:
     """Build a disk with the package file and the tests, prepared by a script."""
-    system = release_root(release)
+    return image_of(release_root(release), [package], SHORT_BOOT + preparation, directory)
+
+
+def image_of(system: Path, files: Sequence[Path], preparation: str, directory: Path) -> Image:
+    """Build a disk from a root. The files and the tests are where the script starts."""
     root, log, disk, key = (directory / name for name in ("root", "log", "disk", "key"))
     checkout = root / CHECKOUT.lstrip("/")
     try:
         run_logged(log, "cp", "-a", str(system), str(root))
         run_logged(log, "cp", "-a", "--parents", *sources(), "build/images", str(checkout))
-        shutil.copy(package, checkout)
+        run_logged(log, "cp", "-aL", *map(str, files), str(checkout))
         run_logged(log, "ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key))
         _settle(root, key.with_suffix(".pub").read_text())
-        _inside(log, root, f"{_SERVICES}cd {CHECKOUT}\n{preparation}")
+        _inside(log, root, f"cd {CHECKOUT}\n{preparation}")
         run_logged(log, "mkfs.ext4", "-q", "-d", str(root), str(disk), _DISK_SIZE)
     finally:
         shutil.rmtree(root, ignore_errors=True)
-    return Image(disk=disk, kernel=next(system.glob("boot/vmlinuz*")), key=key)
+    kernel, *_ = *system.glob("boot/vmlinuz*"), *system.glob("usr/lib/modules/*/vmlinuz")
+    return Image(disk=disk, kernel=kernel, key=key)
 
 
 def release_root(release: str) -> Path:
@@ -108,13 +119,24 @@ def release_root(release: str) -> Path:
     return _kept(release, lambda place: _make_system(release, place)) / "root"
 
 
+def extended_root(name: str, release: str, script: str) -> Path:
+    """Return the root of a bare system in which a script has run, with network access."""
+
+    def make(directory: Path) -> None:
+        root, log = directory / "root", directory / "log"
+        run_logged(log, "cp", "-a", str(release_root(release)), str(root))
+        _inside(log, root, script)
+
+    return _kept(name, make, script) / "root"
+
+
 def first_version_root() -> Path:
     """Return a Debian 12 root on which the first release's installer has run."""
     return _kept("first", _make_first_version) / "root"
 
 
-def _kept(name: str, make: Callable[[Path], None]) -> Path:
-    recipe = Path(__file__).read_bytes() + _DOWNLOAD.encode()
+def _kept(name: str, make: Callable[[Path], None], script: str = "") -> Path:
+    recipe = Path(__file__).read_bytes() + (_DOWNLOAD + script).encode()
     made = _KEPT / name / hashlib.sha256(recipe).hexdigest()[:16]
     if not made.is_dir():
         subprocess.run(["rm", "-rf", "--one-file-system", made.parent], check=True)
@@ -150,6 +172,8 @@ def _make_system(release: str, directory: Path) -> None:
     root, log = directory / "root", directory / "log"
     _bootstrap(log, root, release, _MACHINE)
     _inside(log, root, _DOWNLOAD)
+    if release == TESTING:
+        return
     pip = (sys.executable, "-m", "pip", "install", "--only-binary=:all:", "--no-compile")
     target = (f"--python-version={RELEASES[release]}", f"--target={root}{TEST_LIBRARIES}")
     run_logged(log, *pip, *target, *_LIBRARIES.split())
