@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from shoal.common.linux.mountinfo import is_mounted
+from tests.tools import tool
 
 
 def fuse_without_server(directory: Path) -> BinaryIO:
@@ -22,7 +23,7 @@ def fuse_without_server(directory: Path) -> BinaryIO:
 @contextmanager
 def rclone_mount(remote: Path, point: Path) -> Iterator[subprocess.Popen]:
     """Serve the directory `remote` at `point` as a share; yield the server."""
-    command = ["rclone", "mount", "--config=/dev/null", "--quiet", "--allow-other"]
+    command = [tool("rclone", "s3"), "mount", "--config=/dev/null", "--quiet", "--allow-other"]
     command += ["--allow-non-empty", "--attr-timeout=0", "--dir-cache-time=0"]
     with subprocess.Popen([*command, str(remote), str(point)]) as server:
         try:
