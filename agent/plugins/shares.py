@@ -55,11 +55,16 @@ class ShareNotMounted(Unavailable):
 
 
 class _Finding(msgspec.Struct, frozen=True):
-    """A path without symbolic links, its remote mount, and the share that it lacks."""
+    """A path without symbolic links, its remote mount, and the share that it lacks.
+
+    Attributes:
+        automounts: the needed shares below the path that no access has mounted yet.
+    """
 
     real: Path
     holder: Mount | None
     missing: Share | None
+    automounts: Sequence[Path]
 
 
 class Shares:
@@ -107,6 +112,8 @@ class Shares:
                 found = await self._probed(bound, found, found.holder)
             if (share := found.missing) is not None:
                 raise ShareNotMounted(bound, share, self._cause(bound, share))
+            for point in found.automounts:
+                await self._trigger(bound, point)
 
     async def wait(self, lack: ShareNotMounted) -> None:
         """Return when the share is mounted, or is missing for another reason."""
@@ -186,10 +193,13 @@ class Shares:
             if found.real == point:
                 return found
             point /= found.real.relative_to(point).parts[0]
+        await self._trigger(bound, point)
+        return await self._find(bound)
+
+    async def _trigger(self, bound: BoundPath, point: Path) -> None:
         if failure := await self._automount(point):
             cause = f"is not mounted: its automount fails ({failure}). Check its server"
             raise ShareNotMounted(bound, Share(point, AUTOMOUNT), cause)
-        return await self._find(bound)
 
     async def _automount(self, point: Path) -> str:
         """Return why an automount fails, or ""."""
@@ -219,14 +229,16 @@ class Shares:
 
 def _finding(bound: BoundPath, expected: Sequence[Share], remote: RemoteMounts) -> _Finding:
     real = remote.resolve(bound.path)
-    lacking = (
-        share
-        for share in expected
-        if _needs(bound, real, share)
-        if not _is_mounted(share.point, real, remote)
-    )
+    needed = [share for share in expected if _needs(bound, real, share)]
+    lacking = (share for share in needed if not _is_mounted(share.point, real, remote))
     first = min(lacking, key=lambda share: share.point, default=None)
-    return _Finding(real, remote.holder(bound.path), first)
+    below = (share.point for share in needed if not real.is_relative_to(share.point))
+    automounts = [
+        point
+        for point in below
+        if (top := mount_containing(point, remote.table)) and top.filesystem == AUTOMOUNT
+    ]
+    return _Finding(real, remote.holder(bound.path), first, automounts)
 
 
 def _needs(bound: BoundPath, real: Path, share: Share) -> bool:
@@ -250,6 +262,9 @@ def _is_mounted(point: Path, path: Path, remote: RemoteMounts) -> bool:
     if holder is None or not holder.mount_point.is_relative_to(point):
         # Below an automount, a name cannot be on the local disk.
         return holder is not None and holder.filesystem == AUTOMOUNT
+    # An automount does not tell its type in advance, and may turn out to be a local disk.
+    if any((m.mount_point, m.filesystem) == (point, AUTOMOUNT) for m in remote.table):
+        return True
     return holder.mount_point != point or is_remote_filesystem(holder.filesystem)
 
 

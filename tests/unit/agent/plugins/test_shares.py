@@ -129,3 +129,32 @@ async def test_automount_is_triggered_and_gets_a_pause_after_a_failure(
             (auto / key).mkdir(parents=True, exist_ok=True)
         monkeypatch.setattr("agent.plugins.shares.monotonic", lambda: monotonic() + 10)
         await shares.check([bound])
+
+
+@pytest.fixture
+def mount_table(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A file in place of the kernel's table, with an automount at `mnt/auto`."""
+    table = tmp_path / "mountinfo"
+    table.write_text(f"2 1 0:9 / {tmp_path}/mnt/auto rw - autofs systemd-1 rw,fd=5,direct\n")
+    monkeypatch.setattr(mountinfo, "_MOUNTINFO", table)
+    return table
+
+
+async def test_automount_of_a_local_disk_is_not_awaited_once_it_is_mounted(
+    tmp_path: Path, mount_table: Path
+) -> None:
+    (point := tmp_path / "mnt/auto").mkdir(parents=True)
+    async with make_shares(tmp_path) as shares:
+        await shares.remember([str(point / "db")])
+        with mount_table.open("a") as table:
+            table.write(f"3 2 8:17 / {point} rw - ext4 /dev/sdb1 rw\n")
+        await shares.check([BoundPath(str(point / "db"))])
+
+
+@pytest.mark.usefixtures("mount_table")
+async def test_bind_above_an_automounted_share_triggers_it(tmp_path: Path) -> None:
+    (tmp_path / "fstab").write_text(f"nas:/ {tmp_path}/mnt/auto nfs x-systemd.automount\n")
+    async with make_shares(tmp_path) as shares:
+        await shares.check([BoundPath(str(tmp_path / "mnt"), "rslave", is_recursive=True)])
+        with pytest.raises(ShareNotMounted, match="its automount fails"):
+            await shares.check([BoundPath(str(tmp_path / "mnt"), is_recursive=True)])
