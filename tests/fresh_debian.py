@@ -4,6 +4,8 @@ Only its files are its own. It shares processes, control groups and the network 
 machine, so commands in it can download packages and run sandboxes.
 """
 
+import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -25,6 +27,11 @@ pivot_root . mnt; cd /{_CHECKOUT}; umount -l /mnt
 mount --make-rshared /
 exec sh -ec "$2"
 """
+_REMOVE_SANDBOXES = """
+for record in /var/lib/shoal-sandbox/*/sandbox.json; do
+    [ ! -e "$record" ] || .venv/bin/shoal sandbox down --name "$(basename "${record%/*}")"
+done
+"""
 
 
 class FreshDebian:
@@ -37,13 +44,18 @@ class FreshDebian:
     def run(self, script: str) -> None:
         """Run a script as root in the checkout. Its output goes to this process's."""
         enter = ("unshare", "--mount", "sh", "-ec", _ENTER, "enter", str(self.root))
-        done = subprocess.run(
+        shell = subprocess.Popen(
             (*ENDS_WITH_CALLER, *enter, script),
             env=root_environment(),
             stdin=subprocess.DEVNULL,
-            check=False,
+            start_new_session=True,
         )
-        assert done.returncode == 0, f"exit status {done.returncode}: {script}"
+        try:
+            assert shell.wait() == 0, f"exit status {shell.returncode}: {script}"
+        finally:
+            if shell.poll() is None:  # an interrupted test lets the script clean up
+                os.killpg(shell.pid, signal.SIGINT)
+                shell.wait()
 
     def print_versions(self) -> None:
         self.run(host_versions.SCRIPT)
@@ -62,7 +74,11 @@ class FreshDebian:
 def fresh_debian(release: str, directory: Path) -> Iterator[FreshDebian]:
     """Create the system in a directory, and delete it afterwards."""
     try:
-        yield create(release, directory)
+        system = create(release, directory)
+        try:
+            yield system
+        finally:
+            system.run(_REMOVE_SANDBOXES)
     finally:
         subprocess.run(["rm", "-rf", "--one-file-system", directory / "root"], check=True)
 

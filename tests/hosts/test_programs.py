@@ -29,7 +29,6 @@ def test_programs_keep_their_contracts(system, tmp_path):
     with fresh_debian(system, tmp_path) as debian:
         debian.run("./scripts/install --tests")
         debian.print_versions()
-        debian.run(
-            f".venv/bin/pytest -q --full tests/contract --junitxml={REPORTS}/contract.xml"
-        )
+        tests = " ".join(_TESTS.split())
+        debian.run(f".venv/bin/pytest -q --full --junitxml={REPORTS}/programs.xml {tests}")
         debian.assert_no_test_was_left_out()

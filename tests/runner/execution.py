@@ -24,19 +24,17 @@ def run_steps(steps: Sequence[Step], reports: Path, output: TextIO) -> list[Resu
     """Run the steps. pytest's JUnit reports, with the time of each test, stay in `reports`."""
     reports.mkdir(parents=True, exist_ok=True)
     runs: list[_Run] = []
-    background = None
     with ThreadPoolExecutor() as waiters:
         try:
             for step in steps:
-                if step.in_background and background:
-                    background.finish()
+                for earlier in runs:
+                    if step.runs_alone and not earlier.step.has_low_priority:
+                        earlier.finish()
                 runs.append(run := _Run(step, reports, output, waiters))
-                if step.in_background:
-                    background = run
-                else:
+                if not step.in_background:
                     run.finish()
-            if background:
-                background.finish()
+            for run in runs:
+                run.finish()
         finally:
             for run in runs:
                 run.interrupt()
@@ -49,10 +47,11 @@ class _Run:
     def __init__(
         self, step: Step, reports: Path, output: TextIO, waiters: ThreadPoolExecutor
     ) -> None:
-        self._step, self._output = step, output
+        self.step, self._output = step, output
         self._report = reports / f"{step.title.replace(' ', '-')}.xml"
         self._report.unlink(missing_ok=True)
         self._log = self._report.with_suffix(".log")
+        self._has_unshown_log = step.in_background
         where = f", in the background ({self._log})" if step.in_background else ""
         print(f"\n=== {step.title}{where}: {shlex.join(step.words())}", file=output, flush=True)
         with self._log.open("w") if step.in_background else nullcontext() as log:
@@ -67,9 +66,10 @@ class _Run:
 
     def finish(self) -> None:
         self._seconds.result()
-        if self._step.in_background:
+        if self._has_unshown_log:
+            self._has_unshown_log = False
             text = self._log.read_text(errors="replace")
-            print(f"\n=== {self._step.title} has ended\n{text}", file=self._output, flush=True)
+            print(f"\n=== {self.step.title} has ended\n{text}", file=self._output, flush=True)
 
     def interrupt(self) -> None:
         if not self._seconds.done():
@@ -78,12 +78,12 @@ class _Run:
 
     def result(self) -> Result:
         code = self._process.returncode
-        result = Result(self._step.title, code, self._seconds.result())
+        result = Result(self.step.title, code, self._seconds.result())
         if self._report.exists():
             result.read_report(self._report)
             if code == pytest.ExitCode.NO_TESTS_COLLECTED:
                 result.code, result.is_empty = 0, True
-        elif self._step.is_pytest:
+        elif self.step.is_pytest:
             result.code = code or 1
         return result
 

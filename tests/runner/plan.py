@@ -1,4 +1,4 @@
-"""The steps of each tier. They run one after the other, beside at most one background step."""
+"""The steps of each tier. They run one after the other, unless they are in the background."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
@@ -15,9 +15,11 @@ class Step:
     markers: tuple[str, ...] = ()
     """Expressions for `pytest -m`, which a test must all match."""
     in_background: bool = False
-    """The next steps run beside it, until another background step is due."""
+    """The next steps run beside it."""
     has_low_priority: bool = False
     """It gets only the processor time that the others leave."""
+    runs_alone: bool = False
+    """It starts once the background steps have ended, except those of low priority."""
 
     @property
     def is_pytest(self) -> bool:
@@ -73,7 +75,10 @@ _UNIT = _pytest(
 _SIMULATION = _pytest("simulation", "-nauto", "--maxschedchunk=2", "--timeout=1200")
 _INTEGRATION = _pytest("integration", folders=["contract", "integration"])
 _E2E = _pytest("e2e")
-_SERIAL = (*map(_alone, (_INTEGRATION, _E2E)), _pytest("upgrade"), _pytest("faults"))
+_SERIAL = tuple(
+    replace(step, runs_alone=True)
+    for step in (_alone(_INTEGRATION), _alone(_E2E), _pytest("upgrade"), _pytest("faults"))
+)
 _MACHINE = _pytest("machine", "--full")
 _RELEASE = (
     *(*_STATIC, _UNIT, _SIMULATION),

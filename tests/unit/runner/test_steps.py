@@ -55,24 +55,22 @@ def test_run_fails_unless_a_test_passes(run, source):
     assert not summarize([run(source)], 1, must_be_complete=False)[1]
 
 
-def test_background_step_runs_beside_later_steps_until_the_next_one_is_due(tmp_path):
+def test_step_that_runs_alone_awaits_all_background_steps_but_those_of_low_priority(tmp_path):
     def step(title, script, **flags):
         return Step(title, title, ("sh", "-ec", f"cd {tmp_path}; {script}"), **flags)
 
-    os.mkfifo(tmp_path / "pipe")
+    os.mkfifo(tmp_path / "first")
+    os.mkfifo(tmp_path / "second")
     steps = [
-        step(
-            "reader",
-            "cat pipe; nice; touch done; exit 3",
-            in_background=True,
-            has_low_priority=True,
-        ),
-        step("writer", "echo hello >pipe"),
-        step("later", "test -e done", in_background=True),
+        step("reader", "cat first; sleep 0.2; touch done; exit 3", in_background=True),
+        step("idler", "cat second; nice", in_background=True, has_low_priority=True),
+        step("writer", "echo one >first"),
+        step("alone", "echo two >second; test -e done", runs_alone=True),
     ]
     results = run_steps(steps, tmp_path, output := StringIO())
-    assert [result.code for result in results] == [3, 0, 0]
-    assert "=== reader has ended\nhello\n19\n" in output.getvalue()
+    assert [result.code for result in results] == [3, 0, 0, 0]
+    assert output.getvalue().count("=== reader has ended\none\n") == 1
+    assert "=== idler has ended\ntwo\n19\n" in output.getvalue()
 
 
 def test_one_junit_report_has_the_tests_of_all_steps(run):
