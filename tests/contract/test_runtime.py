@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from agent.engine.mounts.host_flags import fit_local_bind, fit_remote_bind
 from agent.plugins.mount_children import MountChildren
-from agent.runtime.oci import cgroups
+from agent.runtime.oci import cgroups, conmon
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedMount
 from agent.runtime.oci.runtime import OciRuntime, OciSettings
@@ -140,6 +140,28 @@ async def test_container_can_be_recreated_in_the_same_directory(
         assert (await run(runtime, bundle))[:2] == (0, "again\n")
         await runtime.delete(bundle.id)
     assert (bundle.directory / "log").read_text().count("again") == 2
+
+
+@pytest.mark.parametrize("then", [signal.SIGCONT, signal.SIGKILL])
+async def test_attached_container_starts_only_once_conmon_has_its_client(
+    runtime: OciRuntime, make: Make, then: int
+) -> None:
+    """A starved conmon could otherwise see the exit first, and send the output to nobody."""
+    _, bundle = make("sh", "-c", "echo early")
+    await runtime.create(bundle)
+    monitor = conmon.read_pid(bundle.directory)
+    async with asyncio.TaskGroup() as group:
+        os.kill(monitor, signal.SIGSTOP)
+        try:
+            attachment = await runtime.attach(bundle.id)
+            starting = group.create_task(runtime.start(bundle.id))
+            started, _ = await asyncio.wait([starting], timeout=0.2)
+        finally:
+            os.kill(monitor, then)
+    assert not started
+    assert (await collect(attachment))[STDOUT] == (
+        b"early\n" if then == signal.SIGCONT else b""
+    )
 
 
 @pytest.mark.parametrize(

@@ -105,6 +105,10 @@ class StdioConnection:
         # The event loop wakes only one sender per descriptor.
         self._send_lock = asyncio.Lock()
 
+    @property
+    def is_connected(self) -> bool:
+        return self._socket is not None
+
     def attach(self) -> StdioAttachment:
         """Add a client; connect to conmon if this is the first one."""
         if self._socket is None:

@@ -8,9 +8,12 @@ before it does anything, and reports on the sync pipe. Called by `runtime` and `
 import asyncio
 import contextlib
 import errno
+import fcntl
 import os
 import shutil
+import termios
 import time
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
@@ -37,6 +40,7 @@ STATE = "state.json"
 LEFTOVERS = (ATTACH, "ctl", "winsz", OOM, PID, CONMON_PID, STATE, ERRORS)
 
 _SYNC, _START, _ATTACH = 3, 4, 5
+_POLL_SECONDS = 0.002
 # File times are those of the kernel's last timer tick, so up to one tick too early. Without a
 # correction a short run would end before it began.
 _CLOCK_REALTIME_COARSE = 5  # Python does not define it
@@ -258,6 +262,23 @@ def read_exit(directory: Path, container: str, *, oom_killed: bool) -> Exit | No
 
 def control(directory: Path, command: str) -> None:
     """Write to conmon's `ctl` fifo; raises `Conflict` if no conmon reads it."""
+    with _control_fifo(directory) as fd:
+        os.write(fd, f"{command}\n".encode())
+
+
+async def wait_until_accepted(directory: Path, process: Process) -> None:
+    """Wait until conmon has seen the connections made to its attach socket, or has exited.
+
+    conmon does not acknowledge them. It reads an empty command in the same event loop, though.
+    """
+    with contextlib.suppress(Conflict), _control_fifo(directory) as fd:
+        os.write(fd, b"\n")
+        while any(fcntl.ioctl(fd, termios.FIONREAD, bytes(4))) and not process.ended:  # noqa: ASYNC110 - a pipe has no event for being empty
+            await asyncio.sleep(_POLL_SECONDS)
+
+
+@contextlib.contextmanager
+def _control_fifo(directory: Path) -> Iterator[int]:
     try:
         fd = os.open(directory / "ctl", os.O_WRONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError as error:
@@ -265,7 +286,7 @@ def control(directory: Path, command: str) -> None:
             raise Conflict(f"{directory.name} is not running") from error
         raise Internal(f"{directory.name} cannot be controlled: {error.strerror}") from error
     try:
-        os.write(fd, f"{command}\n".encode())
+        yield fd
     except BrokenPipeError as error:
         raise Conflict(f"{directory.name} is not running") from error
     finally:

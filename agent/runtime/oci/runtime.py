@@ -158,6 +158,8 @@ class OciRuntime(TaskOwner):
 
     async def start(self, container: str) -> datetime:
         tracked = self._get(container)
+        if tracked.stdio.is_connected and tracked.conmon is not None:
+            await conmon.wait_until_accepted(tracked.directory, tracked.conmon)
         if tracked.started or tracked.init is None or tracked.init.ended:
             raise Conflict(f"container {container} is not waiting to be started")
         started = self._clock.now()  # before the container does anything
