@@ -142,6 +142,7 @@ async def test_writes_wait_for_a_silent_copy_until_the_sink_and_catch_up(nodes: 
     assert b.files() == {1: b"paused", 2: b"one copy"}
 
 
+@pytest.mark.release
 async def test_restarted_server_refuses_the_old_key(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -157,6 +158,7 @@ async def test_restarted_server_refuses_the_old_key(nodes: Nodes) -> None:
     await write
 
 
+@pytest.mark.release
 async def test_catch_up_fails_if_its_link_is_replaced(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)
@@ -177,6 +179,7 @@ async def test_catch_up_fails_if_its_link_is_replaced(nodes: Nodes) -> None:
     assert await compare(a, b) == []
 
 
+@pytest.mark.release
 async def test_new_agent_finds_the_processes_and_sees_them_crash(nodes: Nodes) -> None:
     a, b = nodes
     await replicate(a, b)

@@ -59,6 +59,7 @@ async def test_compaction_frees_pages_without_further_writes(
             await asyncio.sleep(0.05)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("size", [50_000, 500_000])
 @pytest.mark.parametrize("removed_first", [True, False])
 async def test_maintenance_makes_a_full_store_writable_again(

@@ -92,6 +92,7 @@ def test_logs_are_searched_and_keep_their_bytes(two: Cluster) -> None:
     )
 
 
+@pytest.mark.release
 def test_cluster_log_driver_applies_to_new_tasks_that_set_none(two: Cluster) -> None:
     def log_config(key: str, *flags: str) -> str:
         create(two, "logged", key, "m1", *flags)

@@ -143,6 +143,7 @@ def test_token_survives_pasting_and_a_dead_manager(world: World) -> None:
     assert f"{worker} port {token.port}: connect: connection refused; using" in done.stderr
 
 
+@pytest.mark.release
 def test_revoked_token_loses_its_streams_and_is_told_why(world: World, tmp_path: Path) -> None:
     user = User(
         world.cluster, as_root(world.cluster, "token", "create", "old", "-a", OWN), tmp_path
@@ -263,6 +264,7 @@ def test_service_may_use_its_own_apps_objects_and_no_others(world: World) -> Non
     assert world.state() == before
 
 
+@pytest.mark.release
 def test_compose_file_cannot_name_another_apps_objects(world: World) -> None:
     """See https://github.com/portainer/portainer/issues/11835."""
 
@@ -356,6 +358,7 @@ def test_apps_of_two_tokens_share_no_cache_mount_or_step(world: World, tmp_path:
     assert outputs == {VICTIM: CONTENT * 2, OWN: "owntext" * 2}
 
 
+@pytest.mark.release
 def test_pulled_image_needs_the_users_own_login(world: World, tmp_path: Path) -> None:
     cluster, (name, password) = world.cluster, LOGIN
     with registry_on(cluster, "m1", tmp_path, port=5029, needs_login=True) as registry:

@@ -31,6 +31,7 @@ def test_only_referenced_files_are_transferred(
     assert host.docker("m1", "run", "--rm", "files:1").split() == ["two.txt"]
 
 
+@pytest.mark.release
 def test_onbuild_triggers_get_the_whole_context(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -76,6 +77,7 @@ def test_named_contexts_replace_images_and_stages(
     ]
 
 
+@pytest.mark.release
 def test_add_host_and_network_none_apply_to_run(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -93,6 +95,7 @@ def test_add_host_and_network_none_apply_to_run(
     assert client.build(tmp_path, "files:6", "--network=none").returncode == 0
 
 
+@pytest.mark.release
 def test_only_changed_files_are_transferred_again(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -182,6 +185,7 @@ def test_contexts_are_fetched_from_http_urls(
     assert host.docker("m1", "run", "--rm", "files:8").split() == ["remote", "remote", "single"]
 
 
+@pytest.mark.release
 def test_no_cache_filter_rebuilds_only_named_stage(
     client: BuildKitClient, tmp_path: Path
 ) -> None:

@@ -52,6 +52,7 @@ def repository(host: Cluster, tmp_path: Path) -> Iterator[str]:
             server.kill()
 
 
+@pytest.mark.release
 def test_git_over_ssh_uses_client_key(
     host: Cluster, client: BuildKitClient, repository: str, tmp_path: Path
 ) -> None:

@@ -29,6 +29,7 @@ COPY said /
 """
 
 
+@pytest.mark.release
 def test_only_needed_stages_run_and_in_parallel(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -53,6 +54,7 @@ def test_only_needed_stages_run_and_in_parallel(
     }
 
 
+@pytest.mark.release
 def test_failed_stage_cancels_other_stages(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:
@@ -74,6 +76,7 @@ def test_circular_stage_dependency_is_rejected(client: BuildKitClient, tmp_path:
     assert "need each other" in done.stderr
 
 
+@pytest.mark.release
 def test_stage_images_are_removed_with_final_image(
     host: Cluster, client: BuildKitClient, tmp_path: Path
 ) -> None:

@@ -81,6 +81,7 @@ def start_clone(cluster: Cluster, original: str, clone: str) -> dict[str, str]:
     return db
 
 
+@pytest.mark.release
 def test_copy_of_a_worker_is_refused_and_can_leave() -> None:
     with running_db(1, 2, "w1") as cluster:
         db = start_clone(cluster, "w1", "w2")

@@ -111,6 +111,7 @@ def test_run_has_data_secrets_and_network_and_returns_the_exit_status(shoal):
     eventually(shoal.services, lambda names: names == ["daily_db", "daily_web"])
 
 
+@pytest.mark.release
 def test_run_loses_no_output_when_the_reader_is_slow(shoal):
     size = 24 << 20
     command = f"head -c {size} /dev/zero"

@@ -289,6 +289,7 @@ def test_cluster_recovers_from_a_power_cut_of_all_hosts(cluster: Cluster) -> Non
     eventually(lambda: len(cluster.containers_of("web")), lambda count: count == 10)
 
 
+@pytest.mark.release
 def test_force_new_cluster_recovers_from_lost_quorum(cluster: Cluster) -> None:
     """One manager continues alone; the others rejoin as workers and are promoted."""
     create(cluster, "web", 10)

@@ -62,6 +62,7 @@ def test_containers_on_user_defined_network_resolve_each_other(host: Cluster) ->
     assert host.docker("m1", "network", "prune", "-f").split()[-2:] == ["red", "blue"]
 
 
+@pytest.mark.release
 def test_network_connect_enables_dns_in_running_bridge_container(
     host: Cluster,
 ) -> None:

@@ -82,6 +82,7 @@ def remove_volumes(cluster: Cluster, node: str) -> list[str]:
     return volumes
 
 
+@pytest.mark.release
 def test_getting_started(
     new_hosts: Cluster, tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:

@@ -89,6 +89,7 @@ def test_volume_moves_between_every_pair(sealed: Traffic) -> None:
     sealed.volume_move("m1", "w1", "w2", "m1")
 
 
+@pytest.mark.release
 def test_relay_sees_only_ciphertext_of_the_traffic_it_relays(traffic: Traffic) -> None:
     mesh = traffic.cluster
     relay = (mesh.hosts["m1"]["netns"], mesh.device("m1"))

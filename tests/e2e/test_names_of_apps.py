@@ -125,6 +125,7 @@ def app(cluster: Cluster, tmp_path: Path) -> Iterator[App]:
         )
 
 
+@pytest.mark.release
 def test_single_task_has_the_address_of_its_names(app: App) -> None:
     app.deploy("node.hostname == w1")
     app.check("w1", app.address("db"))

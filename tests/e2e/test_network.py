@@ -100,6 +100,7 @@ def test_tasks_reach_each_other_over_ipv4_and_ipv6(net: Cluster) -> None:
                 assert container[:12] in said, f"{client} to {target} on {host}: {said}"
 
 
+@pytest.mark.release
 def test_overlay_networks_are_isolated_from_each_other(net: Cluster) -> None:
     form = '{{with index .NetworkSettings.Networks "back"}}{{.IPAddress}}{{end}}'
     vip = vip_of(net, "peer", "back")
@@ -173,6 +174,7 @@ def test_task_is_not_in_dns_until_healthy(net: Cluster) -> None:
     net.docker("m1", "service", "rm", "late")
 
 
+@pytest.mark.release
 @pytest.mark.parametrize("kind", ["bridge", "vxlan"])
 def test_manually_deleted_network_device_is_recreated(net: Cluster, kind: str) -> None:
     netns = net.hosts["w2"]["netns"]

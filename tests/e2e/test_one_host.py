@@ -48,6 +48,7 @@ def test_log_driver_and_options_control_docker_logs(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "quiet", "told")
 
 
+@pytest.mark.release
 def test_logs_rotate_and_share_one_inotify_instance(host: Cluster) -> None:
     asked = ("max-size=20k", "max-file=2", "compress=true", "mode=non-blocking")
     limits = [word for option in asked for word in ("--log-opt", option)]
@@ -137,6 +138,7 @@ def test_containers_outlive_agent_and_host_process(host: Cluster) -> None:
     host.docker("m1", "rm", "-f", "lives", "ends")
 
 
+@pytest.mark.release
 def test_exec_survives_agent_restart(host: Cluster) -> None:
     host.docker("m1", "run", "-d", "--name", "holds", "busybox", "sleep", "600")
     host.docker("m1", "exec", "-d", "holds", "sh", "-c", "sleep 4; exit 3")

@@ -232,6 +232,7 @@ def test_static_site_falls_back_when_caddy_cannot_be_pulled(
     assert host.docker("m1", "run", "--rm", image.id, "sh", "-c", script) == "index.html\nhi"
 
 
+@pytest.mark.release
 def test_each_service_gets_its_own_build_on_the_new_base(
     host: Cluster, builds: Builds, tmp_path: Path
 ) -> None:

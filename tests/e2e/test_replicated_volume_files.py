@@ -89,6 +89,7 @@ def attic(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> Iterato
             app.remove()
 
 
+@pytest.mark.release
 def test_docker_commands_reach_the_files_on_the_primary_and_never_delete_a_copy(
     cluster: Cluster, attic: Attic
 ) -> None:

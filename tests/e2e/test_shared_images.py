@@ -88,6 +88,7 @@ def test_image_tag_on_a_worker_is_not_used_by_other_nodes(
     cluster.docker("m1", "service", "rm", "there")
 
 
+@pytest.mark.release
 def test_one_node_pulls_from_the_registry_for_all(cluster: Cluster, tmp_path: Path) -> None:
     """Only the node with the lowest ID can reach the registry."""
     rows = cluster.docker("m1", "node", "ls", "--format", "{{.ID}} {{.Hostname}}")

@@ -34,6 +34,7 @@ def service(cluster: Cluster) -> Iterator[str]:
     )
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     ("does", "refusal", "goes_on"),
     [

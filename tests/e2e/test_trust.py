@@ -201,6 +201,7 @@ def test_two_managers_join_at_once(two: Cluster) -> None:
     )
 
 
+@pytest.mark.release
 @pytest.mark.usefixtures("joined")
 def test_a_locked_manager_serves_once_it_is_unlocked(two: Cluster) -> None:
     """A shutdown or power cut locks a manager; a process crash does not."""

@@ -208,6 +208,7 @@ def test_host_does_not_wait_for_an_old_leader() -> None:
     play(THREE_MANAGERS, script)
 
 
+@pytest.mark.release
 def test_move_that_never_ends_is_given_up_in_time_to_leave_rotation(monkeypatch) -> None:
     async def script(world: World) -> None:
         service = await start_service(world, published(update=START_FIRST), 1)

@@ -182,6 +182,7 @@ async def test_members_join_concurrently_survive_a_kill_and_rejoin(
         assert await read(three, b"k") == b"2"
 
 
+@pytest.mark.release
 async def test_lost_quorum_is_recovered_and_other_member_rejoins(
     tmp_path: Path, hosts: ExitStack
 ) -> None:

@@ -56,6 +56,7 @@ def task(cluster: Cluster) -> Iterator[str]:
             cluster.docker("m1", kind, "rm", NAME)
 
 
+@pytest.mark.release
 def test_logs_follow_search_and_jump_to_a_time(
     cluster: Cluster, task: str, dashboard: Dashboard
 ) -> None:

@@ -77,6 +77,7 @@ def await_version(cluster: Cluster, version: str) -> None:
     eventually(lambda: {ask(cluster, "web") for _ in range(6)}, {f"web 200 {version}"}.__eq__)
 
 
+@pytest.mark.release
 def test_edit_is_held_compared_after_a_reload_and_promoted(
     folder: Folder, dashboard: Dashboard
 ) -> None:

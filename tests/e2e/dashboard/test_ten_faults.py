@@ -61,6 +61,7 @@ def test_failing_health_check_is_reported_and_fixed(
     )
 
 
+@pytest.mark.release
 def test_insufficient_memory_is_reported_and_fixed(
     workloads: Workloads, screen: Screen
 ) -> None:

@@ -66,6 +66,7 @@ def test_alerts_channels_and_silences_are_managed_on_a_phone(
     expect(dashboard.main.get_by_role("listitem").first).to_contain_text("(dashboard, ")
 
 
+@pytest.mark.release
 def test_activity_page_updates_live(cluster: Cluster, dashboard: Dashboard) -> None:
     dashboard.go("/timeline?q=on-the-line")
     expect(dashboard.main).to_contain_text("No matching entries")

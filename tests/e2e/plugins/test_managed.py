@@ -110,6 +110,7 @@ def test_plugin_is_installed_from_registry_upgraded_and_removed(
     assert (mount_points_below(state), list(state.iterdir())) == ([], [])
 
 
+@pytest.mark.release
 def test_docker_py_manages_plugins(host: Cluster, tmp_path: Path) -> None:
     with registry_on(host, "m1", tmp_path) as registry, ExitStack() as undo:
         client = undo.enter_context(closing(DockerClient(host.hosts["m1"]["docker_host"])))
@@ -148,6 +149,7 @@ def test_docker_py_manages_plugins(host: Cluster, tmp_path: Path) -> None:
             plugin.reload()
 
 
+@pytest.mark.release
 def test_log_lines_are_kept_until_log_plugin_is_enabled_again(
     host: Cluster, tmp_path: Path
 ) -> None:

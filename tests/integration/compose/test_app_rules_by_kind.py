@@ -205,6 +205,7 @@ async def test_successful_stack_deploy_is_a_whole_release(app):
     assert web(app) == "web:3"
 
 
+@pytest.mark.release
 @with_app
 async def test_failed_deploys_push_no_release_out(app):
     await deploy(app, "web:1")

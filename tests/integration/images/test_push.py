@@ -111,6 +111,7 @@ async def test_layer_upload_is_retried_after_temporary_errors(
         assert (await store.puller.describe(f"{host}/x:1", AUTH)).digest == pushed.digest
 
 
+@pytest.mark.release
 async def test_throttled_upload_is_retried(store: ImageStore, registry: str) -> None:
     gateway = Gateway(registry)
     gateway.moods["PUT"] = [429] * 3

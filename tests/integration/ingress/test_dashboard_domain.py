@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from datetime import timedelta
 from pathlib import Path
 
+import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -107,6 +108,7 @@ async def test_manager_gets_key_and_address_that_no_client_can_change(tmp_path: 
                 )
 
 
+@pytest.mark.release
 async def test_requests_skip_a_stopped_manager_and_one_of_another_ca(tmp_path: Path) -> None:
     authority, port = new_authority(), free_port()
     async with (

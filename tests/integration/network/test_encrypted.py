@@ -320,6 +320,7 @@ async def test_damage_is_repaired(sealed: Sealed, damage: str) -> None:
     assert sealed.keys("a") == before
 
 
+@pytest.mark.release
 async def test_connections_outlive_the_agent(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     path = Path(f"/proc/{os.getpid()}/fd") / str(os.open(one.netns_path, os.O_RDONLY))
@@ -361,6 +362,7 @@ async def test_key_rotation_keeps_connections(sealed: Sealed) -> None:
         await connection.close()
 
 
+@pytest.mark.release
 async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
@@ -375,6 +377,7 @@ async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed
         assert len(sealed.keys("b")) == 2
 
 
+@pytest.mark.release
 async def test_tunnel_is_removed_with_the_last_container(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
@@ -386,6 +389,7 @@ async def test_tunnel_is_removed_with_the_last_container(sealed: Sealed) -> None
     assert sealed.keys("b")
 
 
+@pytest.mark.release
 async def test_task_waits_until_the_tunnel_can_be_created(
     sealed: Sealed, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -110,6 +110,7 @@ async def test_adopt_removes_unknown_endpoints(networks: Networks) -> None:
         await new.attach("next", ON_BRIDGE, binding)
 
 
+@pytest.mark.release
 @pytest.mark.parametrize(
     "damage",
     [

@@ -175,6 +175,7 @@ def use_a_link_index(netns: Path | str) -> int:
     return index
 
 
+@pytest.mark.release
 @pytest.mark.skipif(kernel_version() < (6, 8), reason=f"{UNSUPPORTED}: needs Linux 6.8")
 async def test_new_interface_is_active_at_once(host: HostNetwork) -> None:
     """The kernel activates it late on a busy host, and if both veth ends have one index."""

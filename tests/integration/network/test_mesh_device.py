@@ -73,6 +73,7 @@ def send(path: Path | str, address: str, port: int, text: bytes, source: str = "
         sender.sendto(text, (address, port))
 
 
+@pytest.mark.release
 async def test_relay_carries_containers_traffic_as_ciphertext(mesh: MeshHosts) -> None:
     in_host("a", "iptables", "-w", "-N", "DOCKER-USER")
     in_host("a", "iptables", "-w", "-A", "FORWARD", "-j", "DOCKER-USER")

@@ -414,6 +414,7 @@ async def test_change_among_thousand_endpoints_writes_only_the_difference(
     assert entries.count("10.99.0.2") == 980
 
 
+@pytest.mark.release
 async def test_ended_tasks_leak_no_devices_rules_or_descriptors(
     networks: Networks, managers: Managers
 ) -> None:

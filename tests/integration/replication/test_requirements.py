@@ -69,6 +69,7 @@ def test_self_test_finds_the_corruption_of_debian_12s_build(tmp_path: Path) -> N
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.release
 def test_self_test_ends_a_daemon_that_stalls(tmp_path: Path) -> None:
     stall = "(until [ -e pid ]; do sleep 0.01; done; kill -STOP $$) &"
     stalling = install(tmp_path, "10.0.13", f'{stall}\nexec {find_qemu().storage_daemon} "$@"')

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from shoal.model.canary.records import CanaryPhase
 from shoal.model.rollouts import AppRollout
 from tests.simulation.releases.scripts import canary_of, play, reaches, replace_leader, running
@@ -67,6 +69,7 @@ def test_fix_for_a_failing_version_does_not_wait_for_the_whole_canary():
     play(script)
 
 
+@pytest.mark.release
 def test_aborted_version_can_be_deployed_again():
     async def script(world):
         shop = world.developers["shop"]
