@@ -19,10 +19,11 @@ WRITERS = {"app", "service", "plain", "volume"}
 
 
 @pytest.fixture
-def node(images: None) -> Iterator[Cluster]:
+def node(images: None, request: pytest.FixtureRequest) -> Iterator[Cluster]:
+    """One manager. A parameter is the number of workers."""
     found = Cluster(f"shares{os.getpid() % 100000}")
     try:
-        found.up(1, 0)
+        found.up(1, getattr(request, "param", 0))
         found.load("busybox-latest")
         yield found
     finally:
@@ -105,3 +106,27 @@ def test_containers_wait_for_their_share_and_never_write_under_it(
         node, "m1", "volume", "forget-share", str(nas)
     )
     eventually(partial(written, nas), WRITERS.__eq__)
+
+
+@pytest.mark.parametrize("node", [1], indirect=True)
+def test_share_of_a_worker_is_forgotten_through_a_manager(
+    node: Cluster, tmp_path: Path
+) -> None:
+    source, nas = tmp_path / "source", tmp_path / "nas"
+    source.mkdir()
+    nas.mkdir()
+    run = ("run", f"-v{nas}:/data", "busybox", "touch", "/data/file")
+    with rclone_mount(source, nas):
+        node.docker("w1", *run)
+        node.reboot("w1", stays_off=True)
+    node.sandbox("start", "w1")
+    eventually(lambda: node.call("w1", "/info"), bool)
+    assert "is not mounted" in node.docker("w1", *run, check=False)
+
+    forget = partial(shoal, node, "m1", "volume", "forget-share", str(nas))
+    assert str(nas) in forget(status=1)
+    state = partial(node.docker, "m1", "node", "inspect", "-f", "{{.Status.State}}", "w1")
+    eventually(state, "ready".__eq__)
+    assert "Containers on w1 now use" in forget("--node=w1")
+    node.docker("w1", *run)
+    assert written(nas) == {"file"}

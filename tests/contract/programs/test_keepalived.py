@@ -1,6 +1,5 @@
 """The keepalived on PATH, in a container with Shoal's configuration, options and mounts."""
 
-import asyncio
 import os
 import secrets
 import signal
@@ -26,17 +25,12 @@ from shoal.common.clock import SystemClock
 from shoal.common.host.keepalived import find_keepalived
 from shoal.model.ingress.floating_ip import KEEPALIVED_OPTIONS, Candidate, FloatingPlan, Role
 from tests.contract.busybox import make_bundle, make_request
+from tests.integration.network.lab import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(60)]
 
 ADDRESS, LINK = "192.0.2.250", "lan#1"
 CANDIDATES = tuple(Candidate(f"192.0.2.{n}", f"192.0.2.{n}") for n in (1, 2, 3))
-
-
-async def until(condition) -> None:
-    async with asyncio.timeout(15):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
 
 
 def ip(netns: str, *commands: str) -> str:
@@ -114,7 +108,7 @@ class Node:
     async def reload(self) -> None:
         before = self.log().count("Reloading\n")
         os.kill(self.pid, signal.SIGHUP)
-        await until(lambda: self.log().count("Reloading\n") > before)
+        await eventually(lambda: self.log().count("Reloading\n") > before)
 
 
 class Lan:
@@ -144,10 +138,10 @@ class Lan:
     async def start(self) -> None:
         for node in self.nodes:
             await node.start()
-        await until(lambda: all(watches_priority(node.pid) for node in self.nodes))
+        await eventually(lambda: all(watches_priority(node.pid) for node in self.nodes))
 
     async def held_by(self, holder: Node) -> None:
-        await until(lambda: [node for node in self.nodes if node.holds()] == [holder])
+        await eventually(lambda: [node for node in self.nodes if node.holds()] == [holder])
 
 
 @pytest.fixture
@@ -155,7 +149,9 @@ async def lan(tmp_path) -> AsyncIterator[Lan]:
     name = f"shoaltest-{secrets.token_hex(3)}"
     settings = OciSettings(root=tmp_path / "run", cgroup_parent=f"/{name}")
     async with AsyncExitStack() as stack:
-        stack.push_async_callback(until, lambda: cgroups.remove(cgroups.detect(), f"/{name}"))
+        stack.push_async_callback(
+            eventually, lambda: cgroups.remove(cgroups.detect(), f"/{name}")
+        )
         stack.callback(cgroups.kill_all, cgroups.detect(), f"/{name}")
         runtime = await stack.enter_async_context(OciRuntime(settings, SystemClock()))
         made = Lan(tmp_path, name, runtime, stack)
@@ -172,7 +168,7 @@ async def test_keepalived_starts_and_follows_its_priority(lan: Lan) -> None:
     await lan.start()
     await lan.held_by(first)
     first.tell(Role.HOLDER)
-    await until(lambda: first.advertises() == election.HOLDER)
+    await eventually(lambda: first.advertises() == election.HOLDER)
     first.tell(Role.HOLDER, is_fit=False)
     await lan.held_by(second)
     assert "MASTER" not in waiting.log()
@@ -191,7 +187,7 @@ async def test_agent_knows_whether_a_container_of_0_4_follows_its_priority(lan: 
     node.files.configure(node.text)
     await node.reload()
     node.tell(Role.HOLDER, is_fit=False)
-    await until(lambda: node.advertises() == (election.UNFIT_HOLDER if follows else 1))
+    await eventually(lambda: node.advertises() == (election.UNFIT_HOLDER if follows else 1))
     assert node.log().count("Entering MASTER") == 1
 
 
@@ -201,7 +197,7 @@ async def test_priority_is_exact_after_waiting_and_after_reloads(lan: Lan) -> No
     await lan.start()
     await lan.held_by(node)
     node.tell(Role.WAITING)
-    await until(lambda: not node.holds())
+    await eventually(lambda: not node.holds())
     await node.reload()
     node.files.set_priority(254)
     await lan.held_by(node)
@@ -209,7 +205,7 @@ async def test_priority_is_exact_after_waiting_and_after_reloads(lan: Lan) -> No
         await node.reload()
         assert node.advertises() == 254
     node.tell(Role.HOLDER, is_fit=False)
-    await until(lambda: node.advertises() == election.UNFIT_HOLDER)
+    await eventually(lambda: node.advertises() == election.UNFIT_HOLDER)
 
 
 async def remove_the_address(node: Node) -> None:
