@@ -1,0 +1,52 @@
+"""An election among the managers does not move the floating IP."""
+
+import os
+import signal
+from collections.abc import Iterator
+
+import pytest
+
+from scripts.benchmarks.visitor import visiting
+from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.test_floating_ip import DOMAIN, Lan, serving
+
+pytestmark = [
+    pytest.mark.root,
+    pytest.mark.e2e,
+    pytest.mark.release,
+    pytest.mark.alone,
+    pytest.mark.timeout(600),
+]
+
+MANAGERS = ("m1", "m2", "m3")
+
+
+@pytest.fixture(scope="module")
+def lan(images: None) -> Iterator[Lan]:
+    cluster = Cluster(f"ve{os.getpid() % 100000}")
+    try:
+        cluster.up(len(MANAGERS), 0)
+        cluster.load("demo-web-1")
+        with serving(cluster, *MANAGERS) as found:
+            yield found
+    finally:
+        cluster.sandbox("down")
+
+
+@pytest.mark.parametrize("fault", [signal.SIGKILL, signal.SIGSTOP], ids=["crash", "hang"])
+def test_address_stays_while_the_leader_is_replaced(lan: Lan, fault: int) -> None:
+    cluster = lan.cluster
+    holder, claims, leader = lan.settled(), lan.claims(), cluster.leader("m1")
+    witness = next(manager for manager in MANAGERS if manager != leader)
+    process = cluster.pids(leader)["manager"]
+    with visiting(lan.address, DOMAIN, rate=4) as visitor:
+        os.kill(process, fault)
+        try:
+            lan.keeps(holder, seconds=25)  # longer than the restart grace
+            eventually(lambda: cluster.leader(witness), lambda now: now != leader)
+        finally:
+            if fault == signal.SIGSTOP:
+                os.kill(process, signal.SIGCONT)
+        assert lan.settled() == holder
+    assert lan.claims() == claims
+    assert visitor.summary()["failed"] == {}
