@@ -5,7 +5,7 @@ service create` does.
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TypeVar
 from urllib.parse import urlencode
 
@@ -14,7 +14,11 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService, AppSpec
-from manager.apps.render.platform_notices import platform_notices
+from manager.apps.render.platform_notices import (
+    mismatch_notices,
+    platform_notices,
+    unknown_platform_notices,
+)
 from manager.capabilities import nodes_without_image_sharing
 from manager.view import View, managers_in
 from shoal.model.api.apps import DeployRequest
@@ -113,13 +117,14 @@ class ImagePinner:
         try:
             reference = parse_reference(image_of(spec)).tagged()
             async with self._slots:
-                pinned = _with_pin(spec, await self._pin(service, reference))
+                pin = await self._pin(service, reference)
         except ClusterError as error:
             self._refusals.append(
                 f"service {short_name(spec)}: image {image_of(spec)}: {error}"
             )
             return service
-        is_built = image_of(spec) in self._built
+        pinned, is_built = _with_pin(spec, pin), image_of(spec) in self._built
+        self._notices += mismatch_notices(spec, pin.platforms)
         self._notices += platform_notices(self._view, spec, pinned, is_built=is_built)
         awaits_build = is_built and bool(self._request.unbuilt)
         return replace(service, spec=pinned, awaits_build=awaits_build)
@@ -135,11 +140,13 @@ class ImagePinner:
                 self._notices.append(f"service {name} restarts if its build gives a new image")
             return running or as_named
         if reference.digest is not None:
-            return running or as_named
+            return running or await self._with_platforms(service, as_named)
         if policy in ("missing", "never"):
             found = await self._on_hosts(reference, running) or running
-            if found is not None or policy == "never":
-                return found or as_named
+            if found is not None:
+                return found if found is running else await self._with_platforms(service, found)
+            if policy == "never":
+                return as_named
         try:
             return await self._describe(reference)
         except ClusterError as error:
@@ -151,6 +158,17 @@ class ImagePinner:
                 f" the registry lookup failed: {error}"
             )
             return found
+
+    async def _with_platforms(self, service: AppService, pin: _Pin) -> _Pin:
+        """Look up the platforms of a known digest. The deploy does not depend on that."""
+        if pin.platforms or service.pull_policy == "never":
+            return pin
+        try:
+            found = await self._describe(parse_reference(pin.image))
+        except ClusterError as error:
+            self._notices += unknown_platform_notices(self._view, service.spec, str(error))
+            return pin
+        return replace(pin, platforms=found.platforms)
 
     def _check_sharing(self) -> None:
         """Reject a locally built image unless all nodes support image sharing.
@@ -205,13 +223,7 @@ class ImagePinner:
         path = f"/distribution/{reference.familiar}/json"
         headers = {"X-Registry-Auth": _header(reference.domain, self._request.credentials)}
         found = await self._ask(self._me, path, headers, _Distribution)
-        platforms = tuple(  # like Docker's client: nodes report 32-bit ARM under many names
-            Platform(
-                architecture="" if platform.architecture == "arm" else platform.architecture,
-                os=platform.os,
-            )
-            for platform in found.platforms
-        )
+        platforms = _placement_platforms(found.platforms)
         return _Pin(replace(reference, digest=found.descriptor.digest).familiar, platforms)
 
     async def _ask(
@@ -239,6 +251,17 @@ def credentials_of(app: AppSpec, logins: Mapping[str, RegistryAuth]) -> dict[str
 def _header(registry: str, logins: Mapping[str, RegistryAuth]) -> str:
     auth = auth_for(registry, logins)
     return encode_auth(auth) if auth is not None and auth.has_credentials else ""
+
+
+def _placement_platforms(found: Sequence[_Platform]) -> tuple[Platform, ...]:
+    """Convert an image's platforms like Docker's client, which leaves 32-bit ARM unnamed."""
+    platforms = tuple(
+        Platform(architecture="" if one.architecture == "arm" else one.architecture, os=one.os)
+        for one in found
+    )
+    if {one.architecture for one in found if one.os == "linux"} == {"arm"}:
+        return (*platforms, Platform(architecture="arm64", os="linux"))  # else it allows all
+    return platforms
 
 
 def _with_pin(spec: ServiceSpec, pin: _Pin) -> ServiceSpec:

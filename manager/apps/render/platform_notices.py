@@ -1,12 +1,14 @@
 """Names the nodes that cannot run a service because of its image's architecture. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from manager.orchestration.scheduler import filters
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.view import View
 from shoal.model.apps.versions import short_name
+from shoal.model.node_platforms import platform_name, platform_of, supports
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import Platform
 
 _NAMED_NODES = 3
 
@@ -34,4 +36,26 @@ def platform_notices(
         yield (
             f"service {short_name(pinned)} cannot run on {nodes}{more}: its {reason}."
             f" {advice} hides this notice"
+        )
+
+
+def mismatch_notices(written: ServiceSpec, of_image: Sequence[Platform]) -> Iterator[str]:
+    """Yield a notice if the image lacks the chosen platform. It may only be mislabelled."""
+    for chosen in filters.demand_of(written, {}).platforms:
+        if chosen.architecture and not supports(of_image, chosen):
+            names = {platform_name(p) for p in of_image if p.architecture and p.os != "unknown"}
+            yield (
+                f"service {short_name(written)} has `platform: {platform_name(chosen)}`, but"
+                f" its image is for {', '.join(sorted(names))}, so it will probably not"
+                " start. Change `platform` or the image"
+            )
+
+
+def unknown_platform_notices(view: View, written: ServiceSpec, error: str) -> Iterator[str]:
+    """Yield a notice that the image's platforms are unknown, if the nodes' platforms differ."""
+    names = {platform_name(platform_of(node)) for node in view.nodes() if node.description}
+    if len(names) > 1 and not filters.demand_of(written, {}).platforms:
+        yield (
+            f"service {short_name(written)} may get a node that cannot run its image, because"
+            f" the registry lookup failed: {error}. Set `platform` to choose the nodes"
         )

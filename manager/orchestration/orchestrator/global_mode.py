@@ -1,9 +1,9 @@
 """Orchestrates global services: one task on each eligible node. Pure.
 
 Called when the service, its tasks or a node changes. A paused node keeps its task but gets no
-new one; a drained node, or one that no longer matches the constraints, loses its task. The task
-of a node that is down is left alone: it could run nowhere else, and still runs when the node
-returns.
+new one; a drained node, or one that no longer matches the constraints or the image's platforms,
+loses its task. The task of a node that is down is left alone: it could run nowhere else, and
+still runs when the node returns.
 """
 
 from collections.abc import Sequence
@@ -23,7 +23,8 @@ from shoal.model.changes import NOTHING, Change, Decision, Group
 from shoal.model.constraints import Constraint, first_unmet, parse_all
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.errors import InvalidArgument
-from shoal.model.ids import IdSource, ServiceID
+from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.node_platforms import platform_name, platform_of, supports
 from shoal.model.objects import Node, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState
@@ -41,23 +42,44 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     make = TaskMaker(view, service, now, ids)
     tasks_by_slot = by_slot(view.tasks_of_service(service.id))
     constraints = constraints_of(service.spec)
+    excluded = excluded_by_platform(view, service.spec)
     groups: list[Group] = []
     for node in view.nodes():
-        slot_key = (0, str(node.id))
-        groups.extend(_for_node(make, node, tasks_by_slot.pop(slot_key, []), constraints))
+        tasks = tasks_by_slot.pop((0, str(node.id)), [])
+        if node.id in excluded and node.state is not NodeState.DOWN:
+            reason = f"image is not made for {platform_name(platform_of(node))}"
+            groups.extend(stop_wanted(make, tasks, reason))
+        else:
+            groups.extend(_for_node(make, node, tasks, constraints))
     for tasks in tasks_by_slot.values():  # the remaining slots belong to removed nodes
         groups.extend(stop_wanted(make, tasks, "its node was removed"))
     return Decision(groups=tuple(groups)) if groups else NOTHING
 
 
 def eligible_nodes(view: View, spec: ServiceSpec) -> list[Node]:
-    """Return the nodes that accept new tasks and meet the spec's constraints."""
-    constraints = constraints_of(spec) or ()
+    """Return the nodes that accept new tasks and meet the spec's constraints and platforms."""
+    constraints, excluded = constraints_of(spec) or (), excluded_by_platform(view, spec)
     return [
         node
         for node in view.nodes()
         if takes_tasks_now(view, node) and first_unmet(constraints, node) is None
+        if node.id not in excluded
     ]
+
+
+def excluded_by_platform(view: View, spec: ServiceSpec) -> set[NodeID]:
+    """Return the nodes that meet the constraints, but cannot run the image.
+
+    If none can run it, none is excluded. So the tasks stay pending and say why, and an update
+    to such an image fails instead of stopping every task.
+    """
+    placement = spec.task_template.placement
+    if placement is None or not placement.platforms:
+        return set()
+    constraints = constraints_of(spec) or ()
+    nodes = [n for n in view.nodes() if n.description and first_unmet(constraints, n) is None]
+    excluded = {n.id for n in nodes if not supports(placement.platforms, platform_of(n))}
+    return excluded if len(excluded) < len(nodes) else set()
 
 
 def constraints_of(spec: ServiceSpec) -> tuple[Constraint, ...] | None:

@@ -8,7 +8,12 @@ an earlier iteration are removed. Called when the service, its tasks or a node c
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from manager.orchestration.orchestrator.global_mode import constraints_of, takes_tasks_now
+from manager.orchestration.orchestrator.global_mode import (
+    constraints_of,
+    excluded_by_platform,
+    stop_wanted,
+    takes_tasks_now,
+)
 from manager.orchestration.orchestrator.lost_tasks import next_report_deadline
 from manager.orchestration.orchestrator.new_tasks import TaskMaker, iteration_of
 from manager.orchestration.orchestrator.restart import heal
@@ -86,6 +91,7 @@ def _replicated(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
 
 def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
     constraints = constraints_of(make.service.spec)
+    excluded = excluded_by_platform(make.view, make.service.spec)
     for node in make.view.nodes():
         slot_key: SlotKey = (0, str(node.id))
         tasks = tasks_by_slot.get(slot_key, [])
@@ -93,6 +99,9 @@ def _global(make: TaskMaker, tasks_by_slot: TasksBySlot) -> Iterable[Group]:
             yield from _stop_rest(make, tasks)
         elif node.state is NodeState.DOWN:
             continue
+        elif node.id in excluded:  # a task of an earlier image may finish
+            waiting = [task for task in tasks if task.status.state < TaskState.ASSIGNED]
+            yield from stop_wanted(make, waiting, "image is not made for the node")
         elif any(task.wanted for task in tasks):
             yield from heal(make, slot_key, tasks)
         elif (

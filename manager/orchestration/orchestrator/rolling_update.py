@@ -23,7 +23,11 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     is_restoring,
 )
 from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks
-from manager.orchestration.orchestrator.global_mode import constraints_of, takes_tasks_now
+from manager.orchestration.orchestrator.global_mode import (
+    constraints_of,
+    excluded_by_platform,
+    takes_tasks_now,
+)
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slot_monitor import SlotMonitor, deadline_of
 from manager.orchestration.orchestrator.slots import (
@@ -178,6 +182,7 @@ class _Updatable:
     def __init__(self, view: View, service: Service) -> None:
         self._view = view
         self._constraints = constraints_of(service.spec)
+        self._excluded = excluded_by_platform(view, service.spec)
 
     def __call__(self, identity: NodeID) -> bool:
         node = self._view.node(identity)
@@ -186,6 +191,7 @@ class _Updatable:
             and self._constraints is not None
             and takes_tasks_now(self._view, node)
             and first_unmet(self._constraints, node) is None
+            and identity not in self._excluded
         )
 
 

@@ -15,6 +15,7 @@ from shoal.model.defaults import host_ports, protocol_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID
 from shoal.model.logs.options import is_log_plugin
+from shoal.model.node_platforms import platform_name, platform_of, supports
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
 from shoal.model.resources import missing_resource, reservations_of
@@ -25,7 +26,6 @@ from shoal.model.states import Availability, NodeState
 
 _NO_DESCRIPTION = NodeDescription()
 _NO_PLACEMENT = Placement()
-_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 
 
 class Demand(msgspec.Struct, frozen=True, kw_only=True):
@@ -130,22 +130,9 @@ def constraints(demand: Demand, node: Node, load: Load) -> str | None:
 def platform(demand: Demand, node: Node, load: Load) -> str | None:
     """The image supports the node's operating system and architecture."""
     del load
-    if not demand.platforms:
+    if not demand.platforms or supports(demand.platforms, has := platform_of(node)):
         return None
-    has = (node.description or _NO_DESCRIPTION).platform
-    if any(_same_platform(wanted, has) for wanted in demand.platforms):
-        return None
-    return f"image is not made for {has.os or '?'}/{_architecture(has) or '?'}"
-
-
-def _same_platform(wanted: Platform, has: Platform) -> bool:
-    same_os = not wanted.os or wanted.os.lower() == has.os.lower()
-    return same_os and (not wanted.architecture or _architecture(wanted) == _architecture(has))
-
-
-def _architecture(platform: Platform) -> str:
-    name = platform.architecture.lower()
-    return _ARCHITECTURES.get(name, name)
+    return f"image is not made for {platform_name(has)}"
 
 
 def plugins(demand: Demand, node: Node, load: Load) -> str | None:

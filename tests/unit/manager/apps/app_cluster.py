@@ -95,6 +95,7 @@ class AppCluster:
         self.release: int | None = 1
         self.completes_jobs = False  # whatever their images
         self.platforms: list[dict[str, str]] = []
+        self.pulled: list[str] = []  # the names by digest of each image on a manager
         self.agent_version = __version__
         self.events: list[DeployEvent] = []
         self.node_files = NodeFiles(manager.memory)
@@ -203,6 +204,8 @@ class AppCluster:
             return self.node_files.answer_addresses(node, path)
         if path == "/version":
             return 200, encode({"GitCommit": f"shoal-{self.agent_version}"})
+        if self.pulled and path.startswith("/images/"):
+            return 200, encode({"RepoDigests": self.pulled})
         if self.release is None or not path.startswith("/distribution/"):
             return 404, encode({"message": "connection refused"})
         self.registry_headers.append(headers["X-Registry-Auth"])
