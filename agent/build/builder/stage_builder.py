@@ -1,8 +1,8 @@
 """Builds one stage: each instruction creates an image from the previous one."""
 
 import asyncio
-from collections.abc import AsyncIterable, Callable, Sequence
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterable, Callable, Iterator, Sequence
+from contextlib import AsyncExitStack, contextmanager, suppress
 
 import msgspec
 from msgspec.structs import replace
@@ -18,7 +18,8 @@ from agent.build.builder.mounted_image import MountedImage
 from agent.build.builder.request import BuildOutput, BuildRequest
 from agent.build.builder.run_mounts import OpenMounts, RunMounts
 from agent.build.builder.run_script import add_script
-from agent.build.builder.run_step import BuildContainers
+from agent.build.builder.run_step import BuildContainers, CommandFailed
+from agent.build.builder.runnable_platforms import emulator_advice
 from agent.build.builder.step_keys import step_key
 from agent.engine.container_create import config_of_image
 from agent.images.image import Image, platform_of
@@ -210,9 +211,15 @@ class StageBuilder:
         times = command_times(self._epoch, self._tools.clock.now())
         async with mounts.make(self.image, config.working_dir) as made:
             made = await add_script(made, scripts, self._tools.files.new_directory())
-            container = await self._tools.containers.run(
-                self.image_id, config, command, (*variables, *known_time), made, options.network
-            )
+            with _advising_emulator(self.image):
+                container = await self._tools.containers.run(
+                    self.image_id,
+                    config,
+                    command,
+                    (*variables, *known_time),
+                    made,
+                    options.network,
+                )
         async with self._tools.containers.layer(container, times) as layer:
             await self._make_image(draft, layer)
 
@@ -355,3 +362,14 @@ def _initial_config(image: Image | None) -> ContainerConfig:
     if "PATH" in config_instructions.variables_of(config):
         return config
     return replace(config, env=(*(config.env or ()), config_instructions.DEFAULT_PATH))
+
+
+@contextmanager
+def _advising_emulator(image: Image) -> Iterator[None]:
+    """Explain a failed command if this host cannot run the programs of the image."""
+    try:
+        yield
+    except CommandFailed as error:
+        if advice := emulator_advice(platform_of(image)):
+            raise CommandFailed(f"{error}. {advice}", error.code) from error
+        raise

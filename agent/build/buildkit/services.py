@@ -9,6 +9,7 @@ import grpc
 from typing_extensions import override
 
 from agent.build.builder.cache_usage import BuildCacheUsage
+from agent.build.builder.runnable_platforms import runnable_platforms
 from agent.build.buildkit.builds import RunningBuilds
 from agent.build.buildkit.cache_records import prune_rules, usage_record
 from agent.build.buildkit.connections import SessionOffer, Sessions
@@ -16,7 +17,6 @@ from agent.build.buildkit.definitions import definition_of
 from agent.build.buildkit.errors import BuildFailed, abort
 from agent.build.buildkit.options import HOST_GATEWAY_ADDRESS
 from agent.build.buildkit.remote_sources import read_file, stat_file
-from agent.build.buildkit.runnable_platforms import runnable_platforms
 from agent.build.buildkit.solver import Solver
 from proto.buildkit import control_pb2, control_pb2_grpc, gateway_pb2, gateway_pb2_grpc
 from shoal import __version__
