@@ -21,6 +21,7 @@ from shoal.common.linux import libc
 from shoal.common.linux.loop_devices import device_of
 from shoal.common.linux.mountinfo import mount_points_below
 from shoal.common.linux.programs import run_program
+from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.model.errors import FailedPrecondition
 
 TOOLS = {
@@ -46,6 +47,11 @@ _FILE_SYSTEM_ADVICE = (
 
 def check_requirements() -> QemuPrograms:
     """Return QEMU's programs; raise FailedPrecondition if anything is missing."""
+    if IN_USER_NAMESPACE:
+        raise FailedPrecondition(
+            "a host in a user namespace, such as an unprivileged LXC container, cannot mount"
+            " the disk of a replicated volume: use a virtual machine"
+        )
     for device, module in DEVICES.items():
         if not device.exists():
             raise FailedPrecondition(

@@ -30,3 +30,9 @@ def test_firewall_that_closes_the_ports_is_reported_until_the_advice_is_followed
     (found,) = judge_ports(listed(_GUARD % "tcp dport 7946 accept;"), "shoal")
     rule = found.helps.split("`")[1].removeprefix("nft insert rule inet guard in1 ")
     assert list(judge_ports(listed(_GUARD % f"{rule};"), "shoal")) == []
+
+
+def test_host_in_a_user_namespace_is_not_told_to_load_modules(monkeypatch) -> None:
+    monkeypatch.setattr(replication_support, "IN_USER_NAMESPACE", True)
+    (found,) = replication(CheckedHost(config=HostConfig()))
+    assert "use a virtual machine" in found.says
