@@ -240,9 +240,15 @@ class Unpacker:
     def _set_attributes(self, file: str | int, member: tarfile.TarInfo) -> None:
         """Set owner, mode, attributes and time. The owner is first: chown clears mode bits."""
         is_open = isinstance(file, int)  # Python does not take `follow_symlinks=False` then
-        os.chown(file, member.uid, member.gid, follow_symlinks=is_open)
+        mode = member.mode & 0o7777
+        if not _chown(file, member.uid, member.gid):
+            # Root stands in for an ID that no process can have, and passes on no rights.
+            if not _chown(file, member.uid, -1):
+                mode &= ~stat.S_ISUID
+            if not _chown(file, -1, member.gid):
+                mode = mode & ~(stat.S_ISGID | stat.S_IRWXG) | (mode & stat.S_IRWXO) << 3
         if is_open or not member.issym():
-            os.chmod(file, member.mode & 0o7777)
+            os.chmod(file, mode)
         for key, value in member.pax_headers.items():
             if key.startswith(_XATTR):
                 self._xattr(file, member, key[len(_XATTR) :], value)
@@ -262,6 +268,17 @@ class Unpacker:
         except OSError:
             if not name.startswith("user."):  # some file systems and kinds of file lack these
                 raise
+
+
+def _chown(file: str | int, uid: int, gid: int) -> bool:
+    """Set the owner. Return False if the host's user namespace does not have these IDs."""
+    try:
+        os.chown(file, uid, gid, follow_symlinks=isinstance(file, int))
+    except OSError as error:
+        if IN_USER_NAMESPACE and error.errno == errno.EINVAL:
+            return False
+        raise
+    return True
 
 
 def _write_chunk(target: int, chunk: bytes, offset: int) -> None:
