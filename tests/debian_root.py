@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
@@ -12,19 +13,26 @@ ENDS_WITH_CALLER = ("setpriv", "--pdeathsig", "KILL")
 _CONFINED = (*ENDS_WITH_CALLER, "unshare", "--mount-proc", "--pid", "--kill-child")
 
 
-def bootstrap(log: Path, root: Path, release: str, packages: str, *flags: str) -> None:
+def bootstrap(
+    log: Path, root: Path, release: str, packages: str, *flags: str, prefix: Sequence[str] = ()
+) -> None:
     """Create a root directory with apt and these packages, separated by commas."""
     minimal = ("--variant=minbase", f"--include={packages}")
     settings = (f"--aptopt={file}" for file in _apt_settings())
-    run_logged(log, "mmdebstrap", *minimal, *settings, *flags, release, str(root))
+    run_logged(
+        log, "mmdebstrap", *minimal, *settings, *flags, release, str(root), prefix=prefix
+    )
     _as_here(root)
 
 
-def run_logged(log: Path, *command: str) -> None:
-    """Run a command in the checkout; on failure, raise AssertionError with the log's end."""
+def run_logged(log: Path, *command: str, prefix: Sequence[str] = ()) -> None:
+    """Run a command in the checkout; on failure, raise AssertionError with the log's end.
+
+    `prefix` can enter a user namespace, which then owns the command's other namespaces.
+    """
     with log.open("ab") as file:
         done = subprocess.run(
-            (*_CONFINED, *command),
+            (*prefix, *_CONFINED, *command),
             cwd=ROOT,
             stdin=subprocess.DEVNULL,
             stdout=file,

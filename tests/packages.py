@@ -1,4 +1,4 @@
-"""Debian packages of this checkout for this machine's architecture.
+"""Debian packages of this checkout, by default for this machine's architecture.
 
 `python -m tests.packages` prebuilds the files that several test layers share.
 """
@@ -17,6 +17,7 @@ from shoal.model.releases import OLDEST_VERSION
 from tests.e2e.cluster import ROOT, build_images
 
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
+NATIVE = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
 _KEPT = ROOT / "build" / "package"
 
 
@@ -42,10 +43,23 @@ def native_package() -> Path:
     return next(built.glob("*.deb"))
 
 
+def package_for(architecture: str) -> Path:
+    """Build another architecture's package from the wheel of `native_package`, and cache it."""
+    (wheel,) = native_package().parent.glob("*.whl")
+    built = wheel.with_name(architecture)
+    if not built.is_dir():
+        new = built.with_suffix(".new")
+        new.mkdir(exist_ok=True)
+        flags = [f"--arch={architecture}", f"--wheel={shutil.copy(wheel, new)}"]
+        subprocess.run([ROOT / "scripts" / "dist", *flags, "--compression=none"], check=True)
+        new.rename(built)
+    return next(built.glob("*.deb"))
+
+
 def build_native(checkout: Path, directory: Path) -> None:
     """Run a checkout's `scripts/dist`. The directory appears when it is complete."""
     new = directory.with_suffix(".new")
-    flags = [f"--arch={_architecture()}", f"--output={new}", "--compression=none"]
+    flags = [f"--arch={NATIVE}", f"--output={new}", "--compression=none"]
     subprocess.run([checkout / "scripts" / "dist", *flags], check=True)
     new.rename(directory)
 
@@ -68,17 +82,13 @@ def as_version(
                 )
             target.writestr(name, content)
     with patch(f"{build_package.__module__}.OLDEST_VERSION", oldest):
-        return build_package(renamed, _architecture(), "zstd")
+        return build_package(renamed, NATIVE, "zstd")
 
 
 def deletion_command(purge_output: str) -> str:
     """Return the command that a purge prints for deleting a node's state."""
     (command,) = (line for line in purge_output.splitlines() if line.startswith("  rm "))
     return command
-
-
-def _architecture() -> str:
-    return subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
 
 
 if __name__ == "__main__":

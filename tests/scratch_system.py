@@ -4,8 +4,10 @@ It has its own processes, control groups and network, and cannot change the kern
 """
 
 import contextlib
+import fcntl
 import os
 import shutil
+import struct
 import subprocess
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
@@ -13,6 +15,7 @@ from pathlib import Path
 
 from typing_extensions import override
 
+from agent.network.netns import in_namespace
 from shoal.cli.sandbox import cgroups
 from tests.e2e.cluster import eventually
 
@@ -52,6 +55,7 @@ rm -rf /lib/systemd/system/*.wants /etc/systemd/system/*.wants /etc/fstab
 systemctl -q add-wants sysinit.target systemd-journald.service
 """
 _WITH_SYSTEMD = "echo up; exec /lib/systemd/systemd </dev/null >/dev/null 2>&1"
+_TUNSETIFF, _IFF_TAP, _IFF_NO_PI = 0x400454CA, 0x2, 0x1000
 
 
 class Shell(ABC):
@@ -94,6 +98,12 @@ class ScratchSystem(Shell):
         """Return the command that runs a program inside."""
         enter = ("nsenter", "--target", str(self.pid), *([] if is_online else ["--net"]))
         return _in_group(self._group / "shell", (*enter, *_NAMESPACES, *words))
+
+    @contextlib.contextmanager
+    def network(self) -> Iterator[None]:
+        """Run the block in its network namespace, to open a socket or device there."""
+        with Path(f"/proc/{self.pid}/ns/net").open() as file, in_namespace(file.fileno()):
+            yield
 
     def download(self, script: str) -> None:
         """Run a script on this machine's network. It must install and start nothing."""
@@ -174,6 +184,19 @@ def connect(systems: Sequence[ScratchSystem]) -> None:
     for number, system in enumerate(systems, 10):
         system.run(f"ip address add 192.0.2.{number}/24 dev eth0; ip link set eth0 up")
         system.run("ip route add default dev eth0")
+
+
+@contextlib.contextmanager
+def tap_on_link(first: ScratchSystem) -> Iterator[int]:
+    """Yield the descriptor of a tap device on the link of `connect`, for an emulator."""
+    with first.network():
+        tap = os.open("/dev/net/tun", os.O_RDWR)
+    try:
+        fcntl.ioctl(tap, _TUNSETIFF, struct.pack("16sH22x", b"tap0", _IFF_TAP | _IFF_NO_PI))
+        first.run("ip link set tap0 up master eth0")
+        yield tap
+    finally:
+        os.close(tap)
 
 
 def _in_group(group: Path, command: Sequence[str]) -> list[str]:

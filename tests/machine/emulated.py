@@ -24,15 +24,23 @@ until said=$({script}); do [ $SECONDS -lt {seconds:.0f} ] || exit 1; sleep 1; do
 echo "$said"
 """
 _KERNEL_FLAGS = (
-    "root=/dev/nvme0n1 rootwait rw console=ttyS0 panic=-1 quiet net.ifnames=0",
+    "root=/dev/nvme0n1 rootwait rw panic=-1 quiet net.ifnames=0",
     # All of this is slow to emulate. Code at the same address is translated only once.
     "mitigations=off init_on_alloc=0 norandmaps nokaslr cryptomgr.notests nowatchdog",
     "lsm=capability,yama,apparmor no_timer_check i8042.nokbd i8042.noaux",
 )
+# Vector instructions and pointer authentication are slow to emulate, so the CPUs are old.
+_EMULATORS = {
+    "amd64": "qemu-system-x86_64 -cpu Nehalem,+rdrand",
+    "arm64": "qemu-system-aarch64 -machine virt -cpu cortex-a72",
+}
+_CONSOLES = {"amd64": "ttyS0", "arm64": "ttyAMA0"}
 
 
 class Machine(Shell):
     """A running machine. A loopback port is forwarded to its ssh server.
+
+    With `tap`, the descriptor of a tap device, it also has an `eth1` on that link.
 
     Attributes:
         ports: the loopback port that is forwarded to each further `ADDRESS:PORT` on its LAN.
@@ -41,10 +49,16 @@ class Machine(Shell):
     patience = 3600
 
     def __init__(
-        self, image: Image, directory: Path, memory_mb: int, forwarded: Sequence[str] = ()
+        self,
+        image: Image,
+        directory: Path,
+        memory_mb: int,
+        forwarded: Sequence[str] = (),
+        tap: int | None = None,
     ) -> None:
         self.ports = {target: free_port() for target in forwarded}
         self._image = image
+        self._tap = tap
         self._memory_mb = memory_mb
         self._console = directory / "console"
         self._port = free_port()
@@ -58,20 +72,24 @@ class Machine(Shell):
         image = self._image
         network = f"user,id=n0,restrict=on,hostfwd=tcp:127.0.0.1:{self._port}-:22"
         network += "".join(f",hostfwd=tcp:127.0.0.1:{p}-{to}" for to, p in self.ports.items())
-        # Vector instructions are slow to emulate.
-        command = ["qemu-system-x86_64", "-accel", "tcg", "-cpu", "Nehalem,+rdrand"]
+        flags = " ".join((*_KERNEL_FLAGS, f"console={_CONSOLES[image.architecture]}"))
+        command = [*_EMULATORS[image.architecture].split(), "-accel", "tcg"]
         command += ["-icount", "shift=0", "-m", str(self._memory_mb), "-no-reboot"]
         command += ["-nodefaults", "-display", "none", "-serial", "stdio"]
-        command += ["-kernel", str(image.kernel), "-append", " ".join(_KERNEL_FLAGS)]
+        command += ["-kernel", str(image.kernel), "-append", flags]
         command += ["-drive", f"id=d0,file={image.disk},format=raw,if=none,cache=unsafe"]
         command += ["-device", "nvme,drive=d0,serial=0"]
         command += ["-netdev", network, "-device", "virtio-net-pci,netdev=n0"]
+        if self._tap is not None:
+            command += ["-netdev", f"tap,id=n1,fd={self._tap}"]
+            command += ["-device", "virtio-net-pci,netdev=n1"]
         with self._console.open("wb") as console:
             return subprocess.Popen(
                 [*ENDS_WITH_CALLER, *command],
                 stdin=subprocess.DEVNULL,
                 stdout=console,
                 stderr=console,
+                pass_fds=[] if self._tap is None else [self._tap],
             )
 
     def await_boot(self) -> None:
@@ -162,10 +180,14 @@ _ENVIRONMENT = "DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8"
 
 @contextlib.contextmanager
 def running(
-    image: Image, directory: Path, memory_mb: int = _MEMORY_MB, forwarded: Sequence[str] = ()
+    image: Image,
+    directory: Path,
+    memory_mb: int = _MEMORY_MB,
+    forwarded: Sequence[str] = (),
+    tap: int | None = None,
 ) -> Iterator[Machine]:
     """Boot a machine on which the package is not installed yet."""
-    machine = Machine(image, directory, memory_mb, forwarded)
+    machine = Machine(image, directory, memory_mb, forwarded, tap)
     try:
         machine.await_boot()
         yield machine

@@ -9,13 +9,15 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 
 from msgspec import Struct
 
 from shoal.cli.install.packages import HOST_PACKAGES
 from tests.debian_root import bootstrap, run_logged
-from tests.packages import GIT, checkout_files
+from tests.machine import cross
+from tests.packages import GIT, NATIVE, checkout_files
 from tests.upgrade.versions import FIRST
 
 ROOT = Path(__file__).parents[2]
@@ -44,7 +46,7 @@ for part in linux-*.deb; do
 done
 depmod $(ls /lib/modules)
 """
-_DISK_SIZE = "4G"
+_DISK_SIZE = "8G"  # sparse; `shoal doctor` warns below 5 GB of free space
 READY = "ssh listens"
 """The console message of a machine that has booted."""
 _ANNOUNCE = f"[Service]\nExecStartPost=sh -c 'echo {READY} >/dev/console'\n"
@@ -84,6 +86,7 @@ class Image(Struct, frozen=True, kw_only=True):
     disk: Path
     kernel: Path
     key: Path
+    architecture: str
 
 
 def sources() -> list[str]:
@@ -111,20 +114,21 @@ def image_of(system: Path, files: Sequence[Path], preparation: str, directory: P
     finally:
         shutil.rmtree(root, ignore_errors=True)
     kernel, *_ = *system.glob("boot/vmlinuz*"), *system.glob("usr/lib/modules/*/vmlinuz")
-    return Image(disk=disk, kernel=kernel, key=key)
+    return Image(disk=disk, kernel=kernel, key=key, architecture=_architecture_of(system))
 
 
-def release_root(release: str) -> Path:
-    """Return the root of a bare system with systemd and sshd."""
-    return _kept(release, lambda place: _make_system(release, place)) / "root"
+def release_root(release: str, architecture: str = NATIVE) -> Path:
+    """Return the root of a bare system with systemd and sshd. amd64 can also make arm64."""
+    name = release if architecture == NATIVE else f"{release}-{architecture}"
+    return _kept(name, lambda place: _make_system(release, architecture, place)) / "root"
 
 
-def extended_root(name: str, release: str, script: str) -> Path:
+def extended_root(name: str, release: str, script: str, architecture: str = NATIVE) -> Path:
     """Return the root of a bare system in which a script has run, with network access."""
 
     def make(directory: Path) -> None:
         root, log = directory / "root", directory / "log"
-        run_logged(log, "cp", "-a", str(release_root(release)), str(root))
+        run_logged(log, "cp", "-a", str(release_root(release, architecture)), str(root))
         _inside(log, root, script)
 
     return _kept(name, make, script) / "root"
@@ -147,16 +151,41 @@ def _kept(name: str, make: Callable[[Path], None], script: str = "") -> Path:
     return made
 
 
-def _bootstrap(log: Path, root: Path, release: str, packages: str) -> Path:
+def _bootstrap(
+    log: Path, root: Path, release: str, packages: str, architecture: str = NATIVE
+) -> Path:
     """Create a root directory and return the empty checkout directory in it."""
-    bootstrap(log, root, release, packages, "--skip=cleanup/apt/lists")
+    flags = ("--skip=cleanup/apt/lists", "--skip=check/qemu", f"--arch={architecture}")
+    with _able_to_run(architecture) as prefix:
+        bootstrap(log, root, release, packages, *flags, prefix=prefix)
     checkout = root / CHECKOUT.lstrip("/")
     checkout.mkdir()
     return checkout
 
 
 def _inside(log: Path, root: Path, script: str) -> None:
-    run_logged(log, "sh", "-ec", _CHROOT, "chroot", str(root), script)
+    architecture = _architecture_of(root)
+    tools = () if architecture == NATIVE else cross.with_tools(root, _cross_tools())
+    with _able_to_run(architecture) as prefix:
+        run_logged(
+            log, *tools, "sh", "-ec", _CHROOT, "chroot", str(root), script, prefix=prefix
+        )
+
+
+def _architecture_of(root: Path) -> str:
+    query = ["dpkg-query", f"--admindir={root}/var/lib/dpkg", "-Wf", "${Architecture}", "dpkg"]
+    return subprocess.check_output(query, text=True)
+
+
+def _able_to_run(architecture: str) -> AbstractContextManager[Sequence[str]]:
+    return nullcontext(()) if architecture == NATIVE else cross.arm64_programs(_cross_tools())
+
+
+def _cross_tools() -> Path:
+    def make(place: Path) -> None:
+        bootstrap(place / "log", place / "root", "trixie", cross.TOOLS, "--variant=extract")
+
+    return _kept("cross-tools", make, cross.TOOLS) / "root"
 
 
 def _make_first_version(directory: Path) -> None:
@@ -168,11 +197,11 @@ def _make_first_version(directory: Path) -> None:
     _inside(log, root, f"{CHECKOUT}/scripts/install --sandbox; {dependencies}")
 
 
-def _make_system(release: str, directory: Path) -> None:
+def _make_system(release: str, architecture: str, directory: Path) -> None:
     root, log = directory / "root", directory / "log"
-    _bootstrap(log, root, release, _MACHINE)
+    _bootstrap(log, root, release, _MACHINE, architecture)
     _inside(log, root, _DOWNLOAD)
-    if release == TESTING:
+    if release == TESTING or architecture != NATIVE:
         return
     pip = (sys.executable, "-m", "pip", "install", "--only-binary=:all:", "--no-compile")
     target = (f"--python-version={RELEASES[release]}", f"--target={root}{TEST_LIBRARIES}")

@@ -43,10 +43,10 @@ def sha(content: bytes) -> str:
     return "sha256:" + hashlib.sha256(content).hexdigest()
 
 
-def config_of(*layers: bytes, **config: Any) -> bytes:
+def config_of(*layers: bytes, architecture: str = "amd64", **config: Any) -> bytes:
     return json.dumps(
         {
-            "architecture": "amd64",
+            "architecture": architecture,
             "os": "linux",
             "created": "2026-01-02T03:04:05Z",
             "config": {"Cmd": ["sh"], "Env": ["PATH=/bin"], "Volumes": None, **config},
@@ -71,10 +71,12 @@ def docker_archive(
     )
 
 
-def oci_image(*layers: bytes, compress: bool = True) -> tuple[bytes, dict[str, bytes]]:
+def oci_image(
+    *layers: bytes, compress: bool = True, architecture: str = "amd64"
+) -> tuple[bytes, dict[str, bytes]]:
     """A manifest and the blobs that it names."""
     blobs = [gzip.compress(layer, mtime=0) if compress else layer for layer in layers]
-    config = config_of(*layers)
+    config = config_of(*layers, architecture=architecture)
     kind = "application/vnd.oci.image."
     manifest = {
         "schemaVersion": 2,
