@@ -30,6 +30,7 @@ from agent.network.desired_state import Endpoint
 from agent.runtime.oci import cdi, resources, rootfs
 from agent.runtime.oci.bundle import oci_config
 from agent.runtime.oci.capabilities import capabilities
+from agent.runtime.oci.host_limits import check_ulimits
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedDevice, ResolvedMount
 from agent.runtime.oci.seccomp import compile_profile, default_profile, parse_profile
@@ -217,6 +218,7 @@ class BundlePreparer:
     ) -> Bundle:
         record, host = container.record, container.record.host_config
         propagation.check(record.mounts, container.directory.parent.parent)
+        check_ulimits(host)
         root = container.directory / ROOT / rootfs.MERGED
         request = self._request(container, root)
         container.bundle.mkdir(parents=True, exist_ok=True, mode=0o700)

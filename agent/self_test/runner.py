@@ -12,6 +12,7 @@ from agent.engine.container import Container
 from agent.engine.engine import Engine
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
+from agent.runtime.oci.host_limits import check_ulimits
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
 from agent.self_test import keepalived, probe, steps
 from agent.self_test.leftovers import (
@@ -27,7 +28,7 @@ from shoal.common.clock import Clock
 from shoal.common.host.keepalived import find_keepalived
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.self_test import SelfTestStep
-from shoal.model.container import ContainerConfig
+from shoal.model.container import ContainerConfig, HostConfig, Ulimit
 from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.spec.network import IPAM, IPAMConfig, NetworkSpec
 
@@ -71,6 +72,9 @@ class SelfTest:
             features += [steps.NETWORK, steps.PORT]
         if not await self._try_container(steps.START, features):
             await self._find_failing(features)
+        if self._passed(steps.START) and steps.MEMLOCK in steps.ALL:
+            async with self._step(steps.MEMLOCK):
+                check_ulimits(HostConfig(ulimits=(Ulimit(name="memlock", soft=-1, hard=-1),)))
         if self._passed(steps.START) and (program := await asyncio.to_thread(find_keepalived)):
             async with self._step(steps.KEEPALIVED):
                 await self._try_keepalived(program)

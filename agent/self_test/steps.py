@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from agent.runtime.oci.host_limits import lxc_remedy
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.model.api.self_test import MEMORY_REMEDY, SelfTestStep
 
@@ -67,6 +68,10 @@ PORT = Step(
     " shows its rules",
 )
 MEMORY = Step("apply a memory limit", MEMORY_REMEDY)
+MEMLOCK = Step(
+    "let a container lock unlimited memory, as Elasticsearch's Compose files ask",
+    f"if an app needs that, {lxc_remedy('memlock', 'unlimited')}",
+)
 KEEPALIVED = Step(
     "run keepalived, which a floating IP needs",
     "install the distribution's keepalived, 2.2.7 or later, and remove other ones from PATH."
@@ -84,5 +89,6 @@ ALL = (
     RESOLVE,
     PORT,
     MEMORY,
+    *([MEMLOCK] if IN_USER_NAMESPACE else []),
     KEEPALIVED,
 )
