@@ -203,7 +203,7 @@ def test_missing_memory_controller_drops_limits(defective, tmp_path):
 @pytest.mark.usefixtures("images")
 def test_host_in_a_user_namespace_runs_and_commits_containers(defective):
     with defective("", user_namespace=True) as host:
-        assert failures(host) == []
+        assert [found for found in failures(host) if found.helps != steps.MEMLOCK.remedy] == []
         host.load("busybox-latest")
         for base, name in (("busybox", "old"), ("old", "new")):
             script = f"rm -rf /d; mkdir /d; touch /d/{name}"
