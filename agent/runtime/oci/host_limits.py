@@ -17,7 +17,8 @@ def check_ulimits(host: HostConfig) -> None:
     if not IN_USER_NAMESPACE:
         return
     for limit in host.ulimits or ():
-        number = getattr(resource, f"RLIMIT_{limit.name.upper()}", _RLIMIT_LOCKS)
+        constant = f"RLIMIT_{limit.name.upper()}"
+        number = _RLIMIT_LOCKS if limit.name == "locks" else getattr(resource, constant)
         _, highest = resource.getrlimit(number)
         if highest >= 0 and not 0 <= limit.hard <= highest:
             wanted = limit.hard if limit.hard >= 0 else "unlimited"

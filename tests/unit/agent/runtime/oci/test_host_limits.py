@@ -7,6 +7,7 @@ import pytest
 from agent.runtime.oci import host_limits
 from shoal.model.container import HostConfig, Ulimit
 from shoal.model.errors import FailedPrecondition
+from shoal.model.linux import RLIMITS
 
 
 def asking(name, hard):
@@ -30,9 +31,9 @@ def test_ulimit_above_the_hosts_names_the_lxc_setting(name, hard, setting):
 
 
 @pytest.mark.usefixtures("guest")
-@pytest.mark.parametrize(("name", "hard"), [("nofile", 4096), ("core", -1), ("locks", 7)])
-def test_ulimit_within_the_hosts_is_accepted(name, hard):
-    host_limits.check_ulimits(asking(name, hard))
+@pytest.mark.parametrize("name", sorted(RLIMITS))
+def test_ulimit_within_the_hosts_is_accepted(name):
+    host_limits.check_ulimits(asking(name, 4096 if name in ("memlock", "nofile") else -1))
 
 
 @pytest.mark.usefixtures("guest")
