@@ -2,6 +2,7 @@
 
 import json
 import os
+import resource
 import shutil
 import signal
 import socket
@@ -203,7 +204,8 @@ def test_missing_memory_controller_drops_limits(defective, tmp_path):
 @pytest.mark.usefixtures("images")
 def test_host_in_a_user_namespace_runs_and_commits_containers(defective):
     with defective("", user_namespace=True) as host:
-        assert [found for found in failures(host) if found.helps != steps.MEMLOCK.remedy] == []
+        is_limited = resource.getrlimit(resource.RLIMIT_MEMLOCK)[1] != resource.RLIM_INFINITY
+        assert [found.helps for found in failures(host)] == [steps.MEMLOCK.remedy] * is_limited
         host.load("busybox-latest")
         for base, name in (("busybox", "old"), ("old", "new")):
             script = f"rm -rf /d; mkdir /d; touch /d/{name}"
