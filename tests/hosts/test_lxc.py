@@ -108,7 +108,7 @@ class Guest(Shell):
 
     def page(self, path: str = "") -> str:
         """Request a page at the published port, from the guest's LAN."""
-        return self.machine.until(f"curl -fsS -m 10 http://{_ADDRESS}:8080/{path}")
+        return self.machine.until(f"curl -fs -m 10 http://{_ADDRESS}:8080/{path}")
 
     @override
     def _shell(self, script: str, seconds: float) -> subprocess.CompletedProcess[str]:
@@ -183,3 +183,9 @@ def test_file_of_an_id_that_the_guest_lacks_belongs_to_root(guest) -> None:
 
 def test_unlimited_memlock_is_refused_with_the_setting(guest) -> None:
     assert "`lxc.prlimit.memlock: unlimited`" in guest.run(f"! {_LOCKING} 2>&1")
+
+
+def test_restart_with_the_setting_keeps_the_app_and_allows_the_memlock(guest) -> None:
+    guest.start(f"{_NESTING}\nlxc.prlimit.memlock = unlimited")
+    assert guest.page("data/note") == "kept"
+    assert guest.run(_LOCKING) == "unlimited"

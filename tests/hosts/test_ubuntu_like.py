@@ -9,11 +9,12 @@ import platform
 import re
 import subprocess
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
 
-from tests.hosts.shop import DOMAIN, PAGE, Shop, print_versions
+from tests.hosts.shop import DOMAIN, PAGE, Shop, doctor_complaints, print_versions
 from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TESTING, extended_root, image_of
@@ -78,6 +79,7 @@ runcmd: [ufw allow 22/tcp, ufw --force enable]
 END
 """
 _HOLDS = f"ip -o address show eth0 | grep -F {_FLOATING_IP}/"
+_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 
 @pytest.fixture(scope="module")
@@ -166,3 +168,19 @@ def test_volume_is_backed_up_and_restored(machine, laptop, shop) -> None:
     shop.write_note("lost")
     shop.restore()
     assert visit(machine, laptop, _FLOATING_IP, "data/note") == "kept"
+
+
+def test_app_volume_and_floating_ip_return_after_a_reboot(machine, laptop) -> None:
+    boot = machine.run(_BOOT_ID)
+    with ThreadPoolExecutor() as pool:
+        command = pool.submit(laptop.shoal, "node", "reboot", "--all")
+        machine.await_reboot(unless=command.done)
+        assert "Rebooted 1 node." in command.result()
+    assert machine.run(_BOOT_ID) != boot
+    assert "deny (incoming)" in machine.run("ufw status verbose")
+    machine.until(_HOLDS, 60)
+    assert visit(machine, laptop, _FLOATING_IP, "data/note") == "kept"
+
+
+def test_doctor_and_its_self_test_find_nothing(machine) -> None:
+    assert doctor_complaints(machine) == []
