@@ -147,8 +147,9 @@ class Machine(Shell):
     def _hang_up(self) -> None:
         """Close the ssh connection that all commands share."""
         if self._line is not None:
-            self._line.terminate()
+            self._line.kill()  # a busy ssh may notice SIGTERM only at its next keepalive
             self._line.wait()
+            self._control.unlink(missing_ok=True)
             self._line = None
 
     @override
