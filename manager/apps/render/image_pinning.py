@@ -256,10 +256,12 @@ def _header(registry: str, logins: Mapping[str, RegistryAuth]) -> str:
 def _placement_platforms(found: Sequence[_Platform]) -> tuple[Platform, ...]:
     """Convert an image's platforms like Docker's client, which leaves 32-bit ARM unnamed."""
     platforms = tuple(
-        Platform(architecture="" if one.architecture == "arm" else one.architecture, os=one.os)
-        for one in found
+        Platform(
+            architecture="" if entry.architecture == "arm" else entry.architecture, os=entry.os
+        )
+        for entry in found
     )
-    if {one.architecture for one in found if one.os == "linux"} == {"arm"}:
+    if {entry.architecture for entry in found if entry.os == "linux"} == {"arm"}:
         return (*platforms, Platform(architecture="arm64", os="linux"))  # else it allows all
     return platforms
 
