@@ -9,6 +9,9 @@ from shoal.model.container import HostConfig, Ulimit
 from shoal.model.errors import FailedPrecondition
 from shoal.model.linux import RLIMITS
 
+_RLIMIT_LOCKS = 10  # from <asm-generic/resource.h>
+_LIMITED = {"memlock": 8192, "nofile": 4096, "locks": 7}
+
 
 def asking(name, hard):
     return HostConfig(ulimits=(Ulimit(name=name, soft=1, hard=hard),))
@@ -16,14 +19,15 @@ def asking(name, hard):
 
 @pytest.fixture
 def guest(monkeypatch):
-    limits = {resource.RLIMIT_MEMLOCK: 8192, resource.RLIMIT_NOFILE: 4096}
+    limits = {resource.RLIMIT_MEMLOCK: 8192, resource.RLIMIT_NOFILE: 4096, _RLIMIT_LOCKS: 7}
     monkeypatch.setattr(host_limits, "IN_USER_NAMESPACE", True)
     monkeypatch.setattr(resource, "getrlimit", lambda number: (1, limits.get(number, -1)))
 
 
 @pytest.mark.usefixtures("guest")
 @pytest.mark.parametrize(
-    ("name", "hard", "setting"), [("memlock", -1, "unlimited"), ("nofile", 4097, "4097")]
+    ("name", "hard", "setting"),
+    [("memlock", -1, "unlimited"), ("nofile", 4097, "4097"), ("locks", 8, "8")],
 )
 def test_ulimit_above_the_hosts_names_the_lxc_setting(name, hard, setting):
     with pytest.raises(FailedPrecondition, match=f"`lxc.prlimit.{name}: {setting}`"):
@@ -33,7 +37,8 @@ def test_ulimit_above_the_hosts_names_the_lxc_setting(name, hard, setting):
 @pytest.mark.usefixtures("guest")
 @pytest.mark.parametrize("name", sorted(RLIMITS))
 def test_ulimit_within_the_hosts_is_accepted(name):
-    host_limits.check_ulimits(asking(name, 4096 if name in ("memlock", "nofile") else -1))
+    host_limits.check_ulimits(asking(name, 5))
+    host_limits.check_ulimits(asking(name, _LIMITED.get(name, -1)))
 
 
 @pytest.mark.usefixtures("guest")
