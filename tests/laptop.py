@@ -5,7 +5,8 @@ import shlex
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -79,14 +80,23 @@ class Laptop:
 
     def shoal(self, *words: str | Path, status: int = 0) -> str:
         """Run a command, check its exit status, and return its output and errors."""
-        done = subprocess.run(
+        with self.running(*words) as command:
+            said, _ = command.communicate()
+        assert command.returncode == status, said
+        return said
+
+    @contextmanager
+    def running(self, *words: str | Path) -> Iterator[subprocess.Popen[str]]:
+        """Start a command, and kill it if it outlasts the block."""
+        with subprocess.Popen(
             [sys.executable, "-c", self._start, *words],
             env=os.environ | self._variables,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            check=False,
-        )
-        assert done.returncode == status, done.stdout
-        return done.stdout
+        ) as command:
+            try:
+                yield command
+            finally:
+                command.kill()

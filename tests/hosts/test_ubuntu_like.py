@@ -9,7 +9,6 @@ import platform
 import re
 import subprocess
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -79,7 +78,6 @@ runcmd: [ufw allow 22/tcp, ufw --force enable]
 END
 """
 _HOLDS = f"ip -o address show eth0 | grep -F {_FLOATING_IP}/"
-_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 
 
 @pytest.fixture(scope="module")
@@ -171,12 +169,7 @@ def test_volume_is_backed_up_and_restored(machine, laptop, shop) -> None:
 
 
 def test_app_volume_and_floating_ip_return_after_a_reboot(machine, laptop) -> None:
-    boot = machine.run(_BOOT_ID)
-    with ThreadPoolExecutor() as pool:
-        command = pool.submit(laptop.shoal, "node", "reboot", "--all")
-        machine.await_reboot(unless=command.done)
-        assert "Rebooted 1 node." in command.result()
-    assert machine.run(_BOOT_ID) != boot
+    machine.reboot_from(laptop, "--all")
     assert "deny (incoming)" in machine.run("ufw status verbose")
     machine.until(_HOLDS, 60)
     assert visit(machine, laptop, _FLOATING_IP, "data/note") == "kept"

@@ -13,12 +13,13 @@ from pathlib import Path
 from typing_extensions import override
 
 from tests.debian_root import ENDS_WITH_CALLER
-from tests.laptop import SSH_OPTIONS
+from tests.laptop import SSH_OPTIONS, Laptop
 from tests.loopback import free_port
 from tests.machine.image import CHECKOUT, READY, Image
 from tests.scratch_system import Shell
 
 _MEMORY_MB = 2048
+_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 _UNTIL = """
 until said=$({script}); do [ $SECONDS -lt {seconds:.0f} ] || exit 1; sleep 1; done
 echo "$said"
@@ -121,11 +122,21 @@ class Machine(Shell):
         """Reboot cleanly, as an administrator would."""
         self._boot_anew("systemctl reboot")
 
+    def reboot_from(self, laptop: Laptop, *flags: str) -> None:
+        """Reboot with the laptop's `shoal node reboot`, which must outlast it and succeed."""
+        boot = self.run(_BOOT_ID)
+        with laptop.running("node", "reboot", *flags) as command:
+            self._await_reboot(unless=lambda: command.poll() is not None)
+            said, _ = command.communicate()
+        assert command.returncode == 0, said
+        assert "Rebooted 1 node." in said
+        assert self.run(_BOOT_ID) != boot
+
     def _boot_anew(self, order: str) -> None:
         self._shell(order, self.patience)  # the connection may drop as the machine stops
-        self.await_reboot()
+        self._await_reboot()
 
-    def await_reboot(self, unless: Callable[[], bool] = lambda: False) -> None:
+    def _await_reboot(self, unless: Callable[[], bool] = lambda: False) -> None:
         """Wait until the machine resets itself, and boot it again."""
         deadline = time.monotonic() + self.patience
         while self._process.poll() is None:

@@ -9,7 +9,6 @@ import os
 import platform
 import re
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -33,7 +32,6 @@ pytestmark = [
 
 _NO_MORE = "busybox sh -c 'for f in {files}; do echo $f: $(cat /sys/fs/cgroup/$f); done'"
 _PIDS = "docker inspect -f '{{.State.Pid}}' $(docker ps -q)"
-_BOOT_ID = "cat /proc/sys/kernel/random/boot_id"
 _CREATE = "docker service create -d --no-resolve-image --stop-signal KILL"
 _WATCH_STOPS = """
 mkdir /run/systemd/system/shoal.service.d
@@ -363,17 +361,12 @@ def test_rolling_reboot_restarts_the_only_manager_through_systemd(
     machine: Machine, tmp_path: Path
 ) -> None:
     """The laptop's command outlasts the reboot, and the manager finishes the stored queue."""
-    boot, tasks = machine.run(_BOOT_ID), int(machine.run("pgrep -xc sleep"))
+    tasks = int(machine.run("pgrep -xc sleep"))
     laptop = Laptop(tmp_path / "laptop", slowdown=20)
     laptop.add_host("debian", machine.ssh_options)
     machine.run("touch /run/reboot-required")
     machine.until("shoal node ls | grep 'reboot needed'")
-    with ThreadPoolExecutor() as pool:
-        words = ("node", "reboot", "--needed", "-H", "ssh://root@debian")
-        command = pool.submit(laptop.shoal, *words)
-        machine.await_reboot(unless=command.done)
-        assert "Rebooted 1 node." in command.result()
-    assert machine.run(_BOOT_ID) != boot
+    machine.reboot_from(laptop, "--needed", "-H", "ssh://root@debian")
     await_services(machine, tasks)
     assert "reboot" not in machine.run("shoal node ls")
 
