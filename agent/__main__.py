@@ -80,6 +80,7 @@ from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig, load_config
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.new_host import record_new_host
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.host.supervisor_messages import (
@@ -314,7 +315,13 @@ async def _api_server(
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
     audit = HostLog(config.state / "audit")
     activity = host_usage.add_usage_route(
-        router, engine, images, audit, network.peer_probe, str(config.state)
+        router,
+        engine,
+        images,
+        audit,
+        network.peer_probe,
+        HostProblems(config.run),
+        str(config.state),
     )
     recorder = Recorder(
         audit,

@@ -18,6 +18,7 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.disk_space import full_disk_warning
 from shoal.model.api import shoal_routes
 from shoal.model.api.host_usage import USAGE_SECONDS, HealthCheck, HostUsage
@@ -31,6 +32,7 @@ def add_usage_route(
     images: ImageStore,
     audit: HostLog,
     probe: PeerProbe,
+    problems: HostProblems,
     directory: str,
 ) -> RecentActivity:
     """Add the usage route; the caller must run the returned activity tracker."""
@@ -47,6 +49,7 @@ def add_usage_route(
             failing_routes=activity.failing_routes,
             unreachable_nodes=probe.unreachable,
             failing_log_servers=engine.log_forwarding.failing_servers(),
+            problems=problems.all(),
         )
 
     async def serve(call: Call) -> web.StreamResponse:

@@ -57,7 +57,7 @@ def _agent_router(nothing: Any) -> Router:
     builds: Any = SimpleNamespace(cache_mounts=nothing, load=load_builder)
     gateway = ClusterGateway(Path("manager.sock"), nothing, nothing)
     router = app.build(nothing, nothing, builds, gateway, nothing, ("", ""), nothing)
-    host_usage.add_usage_route(router, nothing, nothing, nothing, nothing, "")
+    host_usage.add_usage_route(router, nothing, nothing, nothing, nothing, nothing, "")
     router.bind_all(  # as `agent.__main__` does
         ChartHandlers(nothing),
         MetricsHandler(nothing, nothing, ""),

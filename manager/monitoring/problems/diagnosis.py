@@ -24,6 +24,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
 from manager.monitoring.problems.git_sources import with_git_problems
+from manager.monitoring.problems.host_reports import reported_problems
 from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
@@ -79,6 +80,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             hosts.filling_disk(view, node, usage, by_host[node.id])
             for node, usage in filling.values()
         ),
+        *reported_problems(view, facts),
         *unreachable_nodes(view, facts),
         *copied_nodes(view),
         *hosts.ignored_memory_limits(view, facts),

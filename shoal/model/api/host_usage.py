@@ -2,6 +2,7 @@
 
 from datetime import datetime
 
+from shoal.model.api.host_problems import HostProblem
 from shoal.model.formats.json_names import SwarmJSON
 
 USAGE_SECONDS = 2.0
@@ -58,6 +59,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     unreachable_nodes: tuple[str, ...] = ()
     ignores_memory_limits: bool = False
     failing_log_servers: tuple[FailingLogServer, ...] = ()
+    problems: tuple[HostProblem, ...] = ()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

@@ -63,6 +63,8 @@ ON_ONE_NODE = "one-node/"
 """With a service's name, the ID of the problem that all its replicas share a node."""
 OF_GIT = "git/"
 """With `APP/` and a commit or `source`, the ID of a problem of a deploy from git."""
+OF_HOST = "on-host/"
+"""With a node's ID and `/`, the start of the IDs of the problems that its host reports."""
 NEVER_ALERTED = (ProblemKind.BACKUP_MISSING,)
 """Risks that are shown but not sent: every new volume has them, and so do upgraded clusters."""
 

@@ -1,0 +1,17 @@
+"""Shows the problems that this host's daemons have reported."""
+
+from collections.abc import Iterator
+
+from shoal.cli.doctor.finding import CheckedHost, Finding, problem, warning
+from shoal.common.host.host_problems import HostProblems
+from shoal.model.api.problems import Severity
+
+
+def reported_problems(host: CheckedHost) -> Iterator[Finding]:
+    for reported in HostProblems(host.config.run).all():
+        finding = warning if reported.severity == Severity.WARNING else problem
+        steps = (
+            f"{remedy.label}: `{remedy.command}`." if remedy.command else f"{remedy.label}."
+            for remedy in reported.remedies
+        )
+        yield finding(f"{reported.title}. {reported.reason}", " ".join(steps))

@@ -1,0 +1,85 @@
+"""The problems of this host, as one file each in `<run>/problems`. Blocking, on a tmpfs.
+
+Any daemon reports them. The agent sends them to the managers with its usage, and `shoal doctor`
+reads them, also while no daemon runs. They survive a crash of their reporter but not a reboot,
+and a full or read-only disk does not affect them.
+"""
+
+import hashlib
+import threading
+from collections.abc import Iterable
+from pathlib import Path
+
+import msgspec
+import structlog
+from msgspec.structs import replace
+
+from shoal.common.clock import SystemClock
+from shoal.common.linux.synced_files import replace_file
+from shoal.model.api.host_problems import HostProblem
+
+_log = structlog.get_logger(__name__)
+
+
+class HostProblems:
+    """Reports, ends and lists the problems of the host with the run directory `run`.
+
+    Each ID must have only one reporting process. Thread-safe.
+    """
+
+    def __init__(self, run: Path | str) -> None:
+        self._directory = Path(run) / "problems"
+        self._lock = threading.Lock()
+
+    def report(self, problem: HostProblem) -> None:
+        """Add or update a problem, and log it if it is new. It keeps its first `since`."""
+        file = self._file(problem.id)
+        with self._lock:
+            known = _read(file)
+            since = known.since if known else problem.since or SystemClock().now()
+            problem = replace(problem, since=since)
+            if problem == known:
+                return
+            if known is None:
+                _log.error("problem", id=problem.id, title=problem.title, reason=problem.reason)
+            try:
+                self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+                replace_file(file, msgspec.json.encode(problem), sync="none")
+            except OSError as error:
+                _log.error("cannot record a problem", id=problem.id, reason=str(error))
+
+    def end(self, problem_id: str) -> None:
+        """Remove a problem. Idempotent."""
+        try:
+            self._file(problem_id).unlink()
+        except FileNotFoundError:
+            return
+        _log.info("problem ended", id=problem_id)
+
+    def report_all(self, prefix: str, problems: Iterable[HostProblem]) -> None:
+        """Report these problems, and end the others whose ID starts with `prefix`."""
+        current = {problem.id: problem for problem in problems}
+        for problem in current.values():
+            self.report(problem)
+        for problem in self.all():
+            if problem.id.startswith(prefix) and problem.id not in current:
+                self.end(problem.id)
+
+    def all(self) -> tuple[HostProblem, ...]:
+        """Return the problems, ordered by ID."""
+        found = filter(None, map(_read, self._directory.glob("*.json")))
+        return tuple(sorted(found, key=lambda problem: problem.id))
+
+    def _file(self, problem_id: str) -> Path:
+        digest = hashlib.sha256(problem_id.encode(errors="surrogateescape")).hexdigest()
+        return self._directory / f"{digest[:32]}.json"
+
+
+def _read(file: Path) -> HostProblem | None:
+    try:
+        return msgspec.json.decode(file.read_bytes(), type=HostProblem)
+    except FileNotFoundError:
+        return None
+    except (OSError, msgspec.DecodeError) as error:
+        _log.warning("cannot read a recorded problem", path=str(file), reason=str(error))
+        return None

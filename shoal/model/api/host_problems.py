@@ -1,0 +1,33 @@
+"""Problems that only a host itself can see, such as a damaged file or a crashing daemon."""
+
+from datetime import datetime
+
+from shoal.model.api.problems import ProblemKind, Severity
+from shoal.model.formats.json_names import SwarmJSON
+
+
+class Remedy(SwarmJSON, frozen=True, kw_only=True):
+    """What to do. `command` runs on the host. If it loses data, `label` says so."""
+
+    label: str
+    command: str = ""
+
+
+class HostProblem(SwarmJSON, frozen=True, kw_only=True):
+    """A problem in the words of its host, for `shoal status`, alerts and `shoal doctor`.
+
+    Attributes:
+        id: unique on the host, and stable while the problem lasts: `disk/read-only`.
+        kind: the nearest kind. Earlier clients cannot decode new ones.
+        title: what is wrong. It does not name the node, because readers add that.
+        reason: the cause and its effects, in sentences.
+        since: set by the first report.
+    """
+
+    id: str
+    kind: ProblemKind
+    severity: Severity
+    title: str
+    reason: str
+    remedies: tuple[Remedy, ...] = ()
+    since: datetime | None = None
