@@ -5,6 +5,7 @@
 
 import fcntl
 import hashlib
+import platform
 import shutil
 import subprocess
 from pathlib import Path
@@ -13,11 +14,13 @@ from zipfile import ZipFile
 
 from shoal import __version__
 from shoal.cli.distribution.debian_package import build_package
+from shoal.model.node_platforms import architecture_of
 from shoal.model.releases import OLDEST_VERSION
+from shoal.model.spec.task import Platform
 from tests.e2e.cluster import ROOT, build_images
 
 GIT = ("git", "-c", f"safe.directory={ROOT}", "-C", str(ROOT))
-NATIVE = subprocess.check_output(["dpkg", "--print-architecture"], text=True).strip()
+NATIVE = architecture_of(Platform(architecture=platform.machine()))
 _KEPT = ROOT / "build" / "package"
 
 

@@ -26,6 +26,7 @@ from agent.self_test.probe_program import GREETING
 from agent.self_test.steps import Step
 from shoal.common.clock import Clock
 from shoal.common.host.keepalived import find_keepalived
+from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.common.random_values import new_hex_id
 from shoal.model.api.self_test import SelfTestStep
 from shoal.model.container import ContainerConfig, HostConfig, Ulimit
@@ -72,7 +73,7 @@ class SelfTest:
             features += [steps.NETWORK, steps.PORT]
         if not await self._try_container(steps.START, features):
             await self._find_failing(features)
-        if self._passed(steps.START) and steps.MEMLOCK in steps.ALL:
+        if self._passed(steps.START) and IN_USER_NAMESPACE:
             async with self._step(steps.MEMLOCK):
                 check_ulimits(HostConfig(ulimits=(Ulimit(name="memlock", soft=-1, hard=-1),)))
         if self._passed(steps.START) and (program := await asyncio.to_thread(find_keepalived)):

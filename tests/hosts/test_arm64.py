@@ -5,8 +5,6 @@ continues with the nodes as the previous one left them.
 """
 
 import json
-import os
-import platform
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,7 +14,7 @@ import pytest
 from shoal import __version__
 from shoal.cli.install.packages import HOST_PACKAGES
 from tests.hosts.lan_registry import add_busyboxes, serving
-from tests.hosts.shop import PAGE, Shop, doctor_complaints, print_versions
+from tests.hosts.shop import EMULATED_HOST, PAGE, doctor_complaints, print_versions
 from tests.integration.images.small_registry import Registry
 from tests.laptop import Laptop
 from tests.machine.cross import NATIVE_PYTHON
@@ -27,13 +25,7 @@ from tests.machine.test_cluster_commands import WITHOUT_CRUN
 from tests.packages import package_for
 from tests.scratch_system import ScratchSystem, connect, scratch_system, tap_on_link
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.release,
-    pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
-    pytest.mark.skipif(platform.machine() != "x86_64", reason="this machine is the amd64 node"),
-]
+pytestmark = EMULATED_HOST
 
 _DEPENDENCIES = f"""
 apt-get -qq install --no-install-recommends python3 {" ".join(HOST_PACKAGES)} {TEST_PACKAGES}
@@ -93,11 +85,6 @@ def laptop(pi, server, tmp_path_factory) -> Laptop:
 
 
 @pytest.fixture(scope="module")
-def shop(laptop, system, tmp_path_factory) -> Shop:
-    return Shop(laptop, system, tmp_path_factory.mktemp("projects"))
-
-
-@pytest.fixture(scope="module")
 def digests(system, server) -> Iterator[dict[str, str]]:
     """The digests of the tags `arm64`, `amd64` and `multi` in a registry on the link."""
     registry = Registry()
@@ -115,6 +102,12 @@ def deploy(laptop: Laptop, directory: Path, app: str, status: int = 0, **service
     file = directory / "compose.yaml"
     file.write_text(json.dumps({"services": {k: _SLEEPER | v for k, v in services.items()}}))
     return laptop.shoal("deploy", "-f", file, "--app", app, status=status)
+
+
+def write_context(directory: Path, root: Path, last_step: str = "") -> None:
+    """Write a build context with the busybox of a system's root directory."""
+    shutil.copy(root / "bin/busybox", directory)
+    (directory / "Dockerfile").write_text(f"FROM scratch\nCOPY busybox /\n{last_step}\n")
 
 
 def placements(pi: Machine, app: str) -> dict[str, list[str]]:
@@ -168,8 +161,7 @@ def test_amd64_node_cannot_run_arm64_programs(server, system) -> None:
 
 def test_tasks_go_only_where_their_images_run(pi, laptop, system, digests, tmp_path) -> None:
     """Otherwise the scheduler would spread the two replicas of each service."""
-    shutil.copy(system / "bin/busybox", tmp_path)
-    (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY busybox /\n")
+    write_context(tmp_path, system)
     said = deploy(
         laptop,
         tmp_path,
@@ -200,16 +192,13 @@ def test_multi_platform_image_runs_on_both_nodes(pi, server, laptop, digests, tm
 
 
 def test_arm64_manager_builds_for_the_amd64_node(pi, laptop, tmp_path) -> None:
-    shutil.copy(release_root("trixie") / "bin/busybox", tmp_path)
-    (tmp_path / "Dockerfile").write_text("FROM scratch\nCOPY busybox /\n")
+    write_context(tmp_path, release_root("trixie"))
     deploy(laptop, tmp_path, "cross", web={"build": ".", "platform": "linux/amd64"} | _TWO)
     assert placements(pi, "cross") == {"web": ["server", "server"]}
 
 
 def test_build_that_runs_amd64_programs_names_the_emulator(laptop, tmp_path) -> None:
-    shutil.copy(release_root("trixie") / "bin/busybox", tmp_path)
-    steps = 'FROM scratch\nCOPY busybox /\nRUN ["/busybox", "true"]\n'
-    (tmp_path / "Dockerfile").write_text(steps)
+    write_context(tmp_path, release_root("trixie"), 'RUN ["/busybox", "true"]')
     web = {"build": ".", "platform": "linux/amd64"}
     assert "qemu-user-static" in deploy(laptop, tmp_path, "cross", status=1, web=web)
 

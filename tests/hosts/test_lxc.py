@@ -3,8 +3,6 @@
 Each test continues with the guest as the previous one left it.
 """
 
-import os
-import platform
 import shlex
 import subprocess
 from collections.abc import Iterator
@@ -13,20 +11,14 @@ from pathlib import Path
 import pytest
 from typing_extensions import override
 
-from tests.hosts.shop import PAGE, Shop, print_versions
+from tests.hosts.shop import EMULATED_HOST, PAGE, print_versions
 from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import SHORT_BOOT, extended_root, image_of
 from tests.machine.preparation import UNPACK_PACKAGE
 from tests.scratch_system import Shell
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.release,
-    pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
-    pytest.mark.skipif(platform.machine() != "x86_64", reason="Debian's amd64 is emulated"),
-]
+pytestmark = EMULATED_HOST
 
 _ADDRESS = "10.0.2.16"
 _GUEST = "/var/lib/lxc/100"
@@ -135,11 +127,6 @@ def laptop(guest, tmp_path_factory) -> Laptop:
     port = guest.machine.ports[f"{_ADDRESS}:22"]
     made.add_host("guest", guest.machine.ssh_options | {"Port": str(port)})
     return made
-
-
-@pytest.fixture(scope="module")
-def shop(laptop, system, tmp_path_factory) -> Shop:
-    return Shop(laptop, system, tmp_path_factory.mktemp("projects"))
 
 
 def test_guest_without_nesting_is_refused_with_the_setting(guest, laptop, package) -> None:

@@ -4,8 +4,6 @@ It has sudo-rs, uutils, ufw, netplan, systemd-resolved, cloud-init, unattended-u
 needrestart. Each test continues with the machine as the previous one left it.
 """
 
-import os
-import platform
 import re
 import subprocess
 from collections.abc import Iterator
@@ -13,20 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.hosts.shop import DOMAIN, PAGE, Shop, doctor_complaints, print_versions
+from tests.hosts.shop import DOMAIN, EMULATED_HOST, PAGE, doctor_complaints, print_versions
 from tests.laptop import Laptop
 from tests.machine.emulated import Machine, running
 from tests.machine.image import TESTING, extended_root, image_of
 from tests.machine.preparation import UNPACK_PACKAGE
 from tests.tools import tool
 
-pytestmark = [
-    pytest.mark.root,
-    pytest.mark.release,
-    pytest.mark.timeout(Machine.patience),
-    pytest.mark.skipif(os.geteuid() != 0, reason="needs root to make an image"),
-    pytest.mark.skipif(platform.machine() != "x86_64", reason="Debian's amd64 is emulated"),
-]
+pytestmark = EMULATED_HOST
 
 _OWN_IP, _FLOATING_IP = "10.0.2.15", "10.0.2.50"
 _PROGRAMS = """
@@ -100,11 +92,6 @@ def laptop(machine, tmp_path_factory) -> Laptop:
     made = Laptop(tmp_path_factory.mktemp("user") / "laptop", slowdown=20)
     made.add_host("c", machine.ssh_options)
     return made
-
-
-@pytest.fixture(scope="module")
-def shop(laptop, system, tmp_path_factory) -> Shop:
-    return Shop(laptop, system, tmp_path_factory.mktemp("projects"))
 
 
 def visit(machine: Machine, laptop: Laptop, address: str, path: str = "") -> str:

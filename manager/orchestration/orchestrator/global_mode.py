@@ -76,10 +76,13 @@ def excluded_by_platform(view: View, spec: ServiceSpec) -> set[NodeID]:
     placement = spec.task_template.placement
     if placement is None or not placement.platforms:
         return set()
+    nodes = [n for n in view.nodes() if n.description]
+    foreign = {n.id for n in nodes if not supports(placement.platforms, platform_of(n))}
+    if not foreign:
+        return set()
     constraints = constraints_of(spec) or ()
-    nodes = [n for n in view.nodes() if n.description and first_unmet(constraints, n) is None]
-    excluded = {n.id for n in nodes if not supports(placement.platforms, platform_of(n))}
-    return excluded if len(excluded) < len(nodes) else set()
+    allowed = {n.id for n in nodes if first_unmet(constraints, n) is None}
+    return allowed & foreign if allowed - foreign else set()
 
 
 def constraints_of(spec: ServiceSpec) -> tuple[Constraint, ...] | None:
