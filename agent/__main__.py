@@ -42,6 +42,7 @@ from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.machine_reboot import find_obstacle, reboot_machine
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
+from agent.disk.damage_review import review_damaged_files
 from agent.disk.state_files import StateFiles
 from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.engine import Engine, EngineSettings
@@ -80,6 +81,7 @@ from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig, load_config
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.new_host import record_new_host
 from shoal.common.host.supervisor_client import SupervisorClient
@@ -159,7 +161,7 @@ async def _serve(
     """
     clock = SystemClock()
     mesh = await stack.enter_async_context(Mesh(config.host).running())
-    hierarchies, files = cgroups.detect(), StateFiles(config.run / "unwritten")
+    hierarchies, files = cgroups.detect(), _state_files(config)
     images = ImageStore(config.images, clock, image_settings(config.host), files)
     await images.open()
     supervisor = SupervisorClient(control_fd) if control_fd >= 0 else None
@@ -192,6 +194,7 @@ async def _serve(
         "membership": membership.run(),
         "replicated volumes": replication.run(),
         "state files": files.run(),
+        "damaged files": review_damaged_files(files.damaged),
         **_networking(network, discovery, endpoints, engine),
         "API for managers": ManagersApi(membership, server).run(),
         **_image_cleanup(config, images, engine, builds),
@@ -204,6 +207,10 @@ async def _serve(
     stack.callback(gateway.stop_waiting)
     stop = partial(_stop_containers, engine, replication, supervisor, running["membership"])
     return partial(_shut_down, nodes, membership, stop)
+
+
+def _state_files(config: AgentConfig) -> StateFiles:
+    return StateFiles(config.run / "unwritten", DamagedFiles(config.state, config.run))
 
 
 def _node_handlers(

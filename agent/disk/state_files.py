@@ -20,11 +20,14 @@ import os
 import threading
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 import structlog
 
 from agent.disk.tree_removal import remove_tree
+from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.linux.checked_reads import parse_checked, read_checked
 from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
@@ -32,6 +35,7 @@ _log = structlog.get_logger(__name__)
 _REFUSALS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EROFS, errno.EIO})
 _RETRY_SECONDS = 1.0
 
+T = TypeVar("T")
 Write = Callable[[Path, bytes], None]
 
 
@@ -45,10 +49,12 @@ class _PendingRecord(msgspec.Struct, frozen=True, kw_only=True):
 class StateFiles:
     """Reads and writes state files ("records"); thread-safe.
 
-    `directory` is on a tmpfs and holds the records that are not on disk yet.
+    `directory` is on a tmpfs and holds the records that are not on disk yet. `damaged` handles
+    damaged files; by default, the parent of `directory` is both state and run directory.
     """
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, damaged: DamagedFiles | None = None) -> None:
+        self.damaged = damaged or DamagedFiles(directory.parent, directory.parent)
         self._directory = directory
         self._lock = threading.Lock()  # held while a pending record is written or replaced
         self._pending: dict[Path, bytes] = dict(_read_pending(directory))
@@ -64,6 +70,13 @@ class StateFiles:
         """Return a record's latest content, even if unwritten; OSError if missing."""
         pending = self._pending.get(file)
         return file.read_bytes() if pending is None else pending
+
+    def read_checked(self, file: Path, parse: Callable[[bytes], T]) -> T:
+        """Parse a record's latest content; raises as `checked_reads.read_checked` does."""
+        pending = self._pending.get(file)
+        if pending is None:
+            return read_checked(file, parse)
+        return parse_checked(file, pending, parse)
 
     def write(self, file: Path, content: bytes, write: Write) -> None:
         """Write a record to disk by calling `write`; OSError if the disk refuses."""

@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 
 from shoal.cli.doctor.finding import CheckedHost, Finding, problem, warning
-from shoal.common.host.host_problems import HostProblems
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.model.api.problems import Severity
 
 
 def reported_problems(host: CheckedHost) -> Iterator[Finding]:
-    for reported in HostProblems(host.config.run).all():
+    for reported in DamagedFiles(host.config.state, host.config.run).problems():
         finding = warning if reported.severity == Severity.WARNING else problem
         steps = (
             f"{remedy.label}: `{remedy.command}`." if remedy.command else f"{remedy.label}."

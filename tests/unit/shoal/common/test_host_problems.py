@@ -15,7 +15,7 @@ from shoal.model.states import NodeState
 from tests.builders import at, make_node, tables
 
 DAMAGED = HostProblem(
-    id="file/a",
+    id="disk/a",
     kind=ProblemKind.CANNOT_START,
     severity=Severity.ERROR,
     title="The file a is damaged",
@@ -45,7 +45,7 @@ def test_manager_names_the_node_of_a_reported_problem_until_it_is_lost():
     facts = Facts(now=at(9), usages={"n1": HostUsage(problems=(DAMAGED,))})
     node = make_node("n1")
     (problem,) = diagnose(tables(node), (), facts)
-    assert (problem.id, problem.hosts) == ("on-host/n1/file/a", (node.name,))
+    assert (problem.id, problem.hosts) == ("on-host/n1/disk/a", (node.name,))
     assert problem.title == f"{node.name}: The file a is damaged"
     assert problem.actions[0].command.startswith("ssh root@")
     assert is_alerted(problem)

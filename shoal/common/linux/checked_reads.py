@@ -1,0 +1,79 @@
+"""Reads files that may be damaged: empty, zeroed, cut, garbage, unreadable or of another type.
+
+Blocking. `shoal.common.host.damaged_files` sets such files aside and reports them.
+"""
+
+import errno
+import os
+import stat
+from collections.abc import Callable
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from shoal.model.errors import ClusterError, FailedPrecondition
+
+T = TypeVar("T")
+
+_NOT_THE_FILES_FAULT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
+
+
+class DamagedFile(FailedPrecondition):
+    """A file exists, but its content cannot be used. `cause` is a clause: "it is empty"."""
+
+    def __init__(self, path: Path, cause: str) -> None:
+        super().__init__(f"{path} is damaged: {cause}")
+        self.path = path
+        self.cause = cause
+
+
+def read_checked(file: Path, parse: Callable[[bytes], T]) -> T:
+    """Return what `parse` makes of a file; `parse` raises ValueError or a ClusterError.
+
+    Raises:
+        DamagedFile: the disk cannot read it, it is no regular file, or `parse` rejects it.
+        FileNotFoundError: it does not exist.
+        OSError: this process lacks memory, descriptors or, unless it is root, the permission.
+    """
+    try:
+        # O_NONBLOCK, because opening a FIFO would wait for a writer.
+        handle = os.open(file, os.O_RDONLY | os.O_NONBLOCK)
+        try:
+            if not stat.S_ISREG(os.fstat(handle).st_mode):
+                raise DamagedFile(file, "it is not a regular file")
+            with open(handle, "rb", closefd=False) as source:
+                content = source.read()
+        finally:
+            os.close(handle)
+    except OSError as error:
+        if not is_damage(error):
+            raise
+        raise DamagedFile(file, f"it cannot be read ({error.strerror})") from error
+    return parse_checked(file, content, parse)
+
+
+def read_json(file: Path, kind: type[T]) -> T:
+    """Return a JSON file's content as `kind`; raises as `read_checked` does."""
+    return read_checked(file, lambda content: msgspec.json.decode(content, type=kind))
+
+
+def parse_checked(file: Path, content: bytes, parse: Callable[[bytes], T]) -> T:
+    """Parse the content of `file`; DamagedFile if `parse` rejects it."""
+    try:
+        return parse(content)
+    except (ValueError, msgspec.MsgspecError, ClusterError) as error:
+        if not content:
+            cause = "it is empty"
+        elif not content.strip(b"\0"):
+            cause = "it contains only zeros"
+        else:
+            cause = f"its content is invalid ({str(error)[:200]})"
+        raise DamagedFile(file, cause) from error
+
+
+def is_damage(error: OSError) -> bool:
+    """Whether an error of reading a file shows that the file is damaged."""
+    if isinstance(error, PermissionError):
+        return os.geteuid() == 0
+    return not isinstance(error, FileNotFoundError) and error.errno not in _NOT_THE_FILES_FAULT
