@@ -15,7 +15,7 @@ from shoal.model.states import NodeState
 from tests.builders import at, make_node, tables
 
 DAMAGED = HostProblem(
-    id="disk/a",
+    id="other/a",
     kind=ProblemKind.CANNOT_START,
     severity=Severity.ERROR,
     title="The file a is damaged",
@@ -37,15 +37,15 @@ def test_report_all_ends_only_the_other_problems_with_its_prefix(tmp_path):
     problems = HostProblems(tmp_path)
     problems.report(DAMAGED)
     problems.report(replace(DAMAGED, id="clock"))
-    problems.report_all("file/", [replace(DAMAGED, id="file/b")])
-    assert [problem.id for problem in problems.all()] == ["clock", "file/b"]
+    problems.report_all("other/", [replace(DAMAGED, id="other/b")])
+    assert [problem.id for problem in problems.all()] == ["clock", "other/b"]
 
 
 def test_manager_names_the_node_of_a_reported_problem_until_it_is_lost():
     facts = Facts(now=at(9), usages={"n1": HostUsage(problems=(DAMAGED,))})
     node = make_node("n1")
     (problem,) = diagnose(tables(node), (), facts)
-    assert (problem.id, problem.hosts) == ("on-host/n1/disk/a", (node.name,))
+    assert (problem.id, problem.hosts) == ("on-host/n1/other/a", (node.name,))
     assert problem.title == f"{node.name}: The file a is damaged"
     assert problem.actions[0].command.startswith("ssh root@")
     assert is_alerted(problem)
