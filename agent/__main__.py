@@ -6,7 +6,6 @@ development. Containers keep running when the agent stops.
 
 import argparse
 import asyncio
-import grp
 import os
 import random
 import signal
@@ -83,6 +82,7 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig, load_config
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.host_problems import HostProblems
+from shoal.common.host.kept_sockets import socket_group
 from shoal.common.host.new_host import record_new_host
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.host.supervisor_messages import (
@@ -455,18 +455,10 @@ async def _open_sockets(
     stack.push_async_callback(read_only_api.aclose)
     read_only_server = await stack.enter_async_context(EngineServer(read_only_api.router()))
     await read_only_server.serve_socket(
-        await sockets.open(config.read_only_socket, _group("shoal-read"))
+        await sockets.open(config.read_only_socket, socket_group("shoal-read"))
     )
-    await server.serve_socket(await sockets.open(config.socket, _group("shoal")))
+    await server.serve_socket(await sockets.open(config.socket, socket_group("shoal")))
     await sockets.close_unused()
-
-
-def _group(name: str) -> int:
-    """Return the id of a group that may use a socket, or -1 if the host has no such group."""
-    try:
-        return grp.getgrnam(name).gr_gid
-    except KeyError:
-        return -1
 
 
 def _runtime(

@@ -27,6 +27,7 @@ from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import Router, handles
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, NoAnswer, UnixClient, no_answer
 from shoal.common.host.config import HostConfig
+from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
 from shoal.common.host.swarm_ports import describe_ports
 from shoal.model.api import docker_routes, shoal_routes
@@ -162,6 +163,7 @@ class ClusterGateway:
         self._locked_manager = UnixClient(
             LOCAL_MANAGER, socket.with_name("locked.sock"), caller_headers, max_idle=0
         )
+        self._run_directory = socket.parent
         self._membership = membership
         self._commands = commands
         self.why_no_quorum: Callable[[], Awaitable[str]] | None = None
@@ -221,9 +223,11 @@ class ClusterGateway:
             raise await self._explained(error) from None
 
     async def _explained(self, error: ClusterError) -> ClusterError:
-        if not isinstance(error, NoAnswer) or self.why_no_quorum is None:
+        if not isinstance(error, NoAnswer) or (why_no_quorum := self.why_no_quorum) is None:
             return error
-        return Unavailable(await self.why_no_quorum() or str(error), retry_after=1)
+        crashing = await asyncio.to_thread(crashing_daemons, self._run_directory)
+        reason = crashing.get("manager") or await why_no_quorum() or crashing.get("etcd")
+        return Unavailable(reason or str(error), retry_after=1)
 
     async def has_quorum(self) -> bool:
         """Whether this host's manager can read the current state."""

@@ -11,6 +11,8 @@ from collections.abc import Callable
 import structlog
 
 from shoal.common.clock import monotonic
+from shoal.supervisor.crash_record import CrashRecord
+from shoal.supervisor.last_error import LastError
 
 _log = structlog.get_logger("shoal.supervisor")
 
@@ -19,6 +21,7 @@ _HEALTHY_SECONDS = 10.0
 _FIRST_DELAY = 0.1
 _MAX_DELAY = 5.0
 STOP_SECONDS = 10.0
+_OUT_OF_MEMORY = "possibly out of memory"
 
 
 def restart_delay(failures: int) -> float:
@@ -32,10 +35,20 @@ class Child:
     """A supervised program with at most one process, controlled by `start` and `stop`.
 
     `spawn` creates the process and returns its pid, or raises OSError.
+
+    Attributes:
+        is_ready: the process has reported that it serves.
+        fails_to_serve: the last process ended by itself, or before it was ready.
     """
 
-    def __init__(self, name: str, spawn: Callable[[], int]) -> None:
+    def __init__(
+        self, name: str, spawn: Callable[[], int], crashes: CrashRecord, last_error: LastError
+    ) -> None:
         self.name = name
+        self.crashes = crashes
+        self.last_error = last_error
+        self.is_ready = False
+        self.fails_to_serve = False
         self.pid: int | None = None
         self.pidfd = -1
         self._spawn = spawn
@@ -92,6 +105,7 @@ class Child:
         if self.pid is None:
             self._next_tick = None
             self._failures = 0
+            self.crashes.clear()
             then()
             return
         self._on_stopped.append(then)
@@ -111,12 +125,14 @@ class Child:
         return self._next_tick
 
     def tick(self) -> None:
-        """Restart or kill the process if its deadline has passed."""
+        """Restart the process, kill it, or count it as steady, if its deadline has passed."""
         if self._next_tick is None or monotonic() < self._next_tick:
             return
         self._next_tick = None
         if self.pid is None:
             self._restart()
+        elif not self._stopping:
+            self.crashes.clear()
         else:
             _log.warning(
                 "child killed after the time limit for stopping", child=self.name, pid=self.pid
@@ -137,9 +153,15 @@ class Child:
         )
         os.close(self.pidfd)
         self.pid, self.pidfd, self._next_tick = None, -1, None
+        error, was_ready, self.is_ready = self.last_error.take(), self.is_ready, False
         if self._stopping or not self._wanted:
             self._finish_stop(log)
             return
+        was_killed = result.si_code == os.CLD_KILLED and result.si_status == signal.SIGKILL
+        self.fails_to_serve = not (was_ready and was_killed)
+        self.crashes.add(
+            _describe_exit(result), _OUT_OF_MEMORY if was_killed else error, lifetime
+        )
         self._failures = 1 if lifetime >= _HEALTHY_SECONDS else self._failures + 1
         delay = restart_delay(self._failures)
         log.error("child exited unexpectedly", restart_in=delay)
@@ -150,6 +172,7 @@ class Child:
         log.info("child exited")
         self._stopping = False
         self._failures = 0
+        self.crashes.clear()
         waiting, self._on_stopped = self._on_stopped, []
         for then in waiting:
             then()
@@ -159,6 +182,8 @@ class Child:
             self._start_process()
         except OSError as error:
             self._failures += 1
+            self.fails_to_serve = True
+            self.crashes.add("not started", str(error), 0)
             delay = restart_delay(self._failures)
             _log.error(
                 "child cannot be started", child=self.name, cause=str(error), restart_in=delay
@@ -170,11 +195,14 @@ class Child:
         self.pidfd = os.pidfd_open(self.pid)
         self._started = monotonic()
         self._next_tick = None
+        if self.crashes.problem is not None:
+            self._next_tick = self._started + self.crashes.steady_seconds
         _log.info("child started", child=self.name, pid=self.pid)
 
 
 def _describe_exit(result: os.waitid_result) -> str:
     if result.si_code == os.CLD_EXITED:
         return f"exit status {result.si_status}"
-    name = signal.Signals(result.si_status).name
+    names = {number.value: number.name for number in signal.Signals}
+    name = names.get(result.si_status, f"signal {result.si_status}")
     return f"killed by {name}" + (", core dumped" if result.si_code == os.CLD_DUMPED else "")

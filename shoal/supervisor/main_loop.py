@@ -12,8 +12,11 @@ from pathlib import Path
 import structlog
 
 from shoal.common.clock import monotonic
+from shoal.common.engine_http.server import bind_unix
 from shoal.common.host.config import HostConfig
-from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, Pids
+from shoal.common.host.daemon_problems import crash_message
+from shoal.common.host.kept_sockets import LISTENING, kept_name, socket_group
+from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, KeepDescriptor, Pids
 from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs
@@ -47,6 +50,7 @@ class Supervisor:
         roles = Path(config.state) / "roles.json"
         self._request_handler = RequestHandler(self._processes, roles, systemd)
         self._systemd = systemd
+        self._api_socket = Path(config.run) / "docker.sock"
         self._pids_file = Path(config.run) / "pids.json"
         self._stop_containers_file = Path(config.run) / STOP_CONTAINERS_FILE
         self._written_pids: Pids | None = None
@@ -77,10 +81,8 @@ class Supervisor:
         ready = self._wait()
         if self._signal_reader in ready:
             self._handle_signals()
-        for child in self._processes.children:
-            if child.pid is not None and child.pidfd in ready:
-                self._read_channel(child.name)
-                child.handle_exit()
+        self._processes.error_responder.serve(ready)
+        self._handle_children(ready)
         for name in tuple(self._processes.channels):
             channel = self._processes.channels[name]
             if channel.open and channel.socket.fileno() in ready:
@@ -93,6 +95,41 @@ class Supervisor:
         if self._address_watch.tick() and not self._stopping:
             self._stop_children()  # all restart with the new address
         self._hold_for_mesh()
+        self._answer_for_agent()
+
+    def _handle_children(self, ready: set[int]) -> None:
+        for child in self._processes.children:
+            if child.last_error.reader in ready:
+                child.last_error.read()
+            if child.pid is not None and child.pidfd in ready:
+                self._read_channel(child.name)
+                child.handle_exit()
+                if child is self._processes.agent and child.crashes.problem is not None:
+                    self._open_api_socket()
+
+    def _answer_for_agent(self) -> None:
+        """Give API clients the cause while the agent keeps crashing."""
+        agent, responder = self._processes.agent, self._processes.error_responder
+        problem = agent.crashes.problem
+        if problem is None or agent.is_ready or not agent.fails_to_serve:
+            responder.stop_accepting()
+            return
+        kept = self.persistent_descriptors
+        listeners = [kept[name] for name in kept if name.startswith(LISTENING)]
+        responder.respond_on(listeners, crash_message(problem))
+
+    def _open_api_socket(self) -> None:
+        """Listen on the API's socket if no agent has got that far; the next takes it over."""
+        if kept_name(self._api_socket) in self.persistent_descriptors:
+            return
+        try:
+            bound = bind_unix(self._api_socket, group=socket_group("shoal"))
+            bound.listen()
+        except OSError as error:
+            _log.warning("cannot listen for API clients", reason=str(error))
+            return
+        request = KeepDescriptor(kept_name(self._api_socket), over_restarts=True)
+        self._request_handler.keep_descriptor(request, bound.detach())
 
     def _hold_for_mesh(self) -> None:
         """Start etcd and the manager only after the agent has set up the mesh's guards."""
@@ -103,13 +140,21 @@ class Supervisor:
         """Return the descriptors that are ready; none if a deadline came first."""
         poll = select.poll()
         poll.register(self._signal_reader, select.POLLIN)
+        responder = self._processes.error_responder
+        for descriptor in responder.descriptors:
+            poll.register(descriptor, select.POLLIN)
         for child in self._processes.children:
+            poll.register(child.last_error.reader, select.POLLIN)
             if child.pid is not None:
                 poll.register(child.pidfd, select.POLLIN)
         for channel in self._processes.channels.values():
             if channel.open:
                 poll.register(channel.socket, select.POLLIN)
-        due = (self._address_watch.deadline, *(c.deadline for c in self._processes.children))
+        due = (
+            self._address_watch.deadline,
+            responder.deadline,
+            *(c.deadline for c in self._processes.children),
+        )
         deadlines = [deadline for deadline in due if deadline is not None]
         timeout = None
         if deadlines:

@@ -7,16 +7,21 @@ processes run.
 import importlib
 import os
 import socket
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.supervisor_messages import Pids
 from shoal.common.linux.process_memory import StartupMemory
 from shoal.supervisor.child import Child
 from shoal.supervisor.control_channel import ControlChannel, KeptDescriptors
+from shoal.supervisor.crash_record import CrashRecord
 from shoal.supervisor.desired_processes import EtcdCommand
+from shoal.supervisor.error_responder import ErrorResponder
+from shoal.supervisor.last_error import LastError
 from shoal.supervisor.preload import SHARED_MODULES
 from shoal.supervisor.spawn import execute, fork_program
 from shoal.supervisor.upgrade_detection import LoadedModules, import_error
@@ -56,6 +61,7 @@ class Processes:
         private_descriptors: tuple[int, ...],
     ) -> None:
         self.kept_descriptors = KeptDescriptors()
+        self.error_responder = ErrorResponder()
         self.outdated = False
         self.channels: dict[str, ControlChannel] = {}
         self.etcd_command: EtcdCommand | None = None
@@ -68,9 +74,15 @@ class Processes:
         )  # a later version may move the others
         self._locks = locks
         self._private_descriptors = private_descriptors
-        self.agent = Child("agent", lambda: self._fork("agent", programs.agent))
-        self.manager = Child("manager", lambda: self._fork("manager", programs.manager))
-        self.etcd = Child("etcd", self._execute_etcd)
+        self.agent: Child = self._child("agent", lambda: self._fork(self.agent, programs.agent))
+        self.manager: Child = self._child(
+            "manager", lambda: self._fork(self.manager, programs.manager)
+        )
+        self.etcd: Child = self._child("etcd", self._execute_etcd)
+
+    def _child(self, name: str, spawn: Callable[[], int]) -> Child:
+        crashes = CrashRecord(name, HostProblems(self._config.run))
+        return Child(name, spawn, crashes, LastError(is_log=name == "etcd"))
 
     @property
     def children(self) -> tuple[Child, ...]:
@@ -96,32 +108,36 @@ class Processes:
             " again in a moment"
         )
 
-    def _fork(self, name: str, module: str) -> int:
+    def _fork(self, child: Child, module: str) -> int:
         self._check_not_upgraded()
+        name = child.name
         if (old := self.channels.pop(name, None)) is not None:
             old.close()
         ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
 
         def run() -> int | None:
             ours.close()
-            self._close_inherited()
+            self._close_inherited(child)
             program = importlib.import_module(module)
             StartupMemory().release()
             result: int | None = program.main(self._config, theirs.detach())
             return result
 
-        pid = fork_program(f"shoal-{name}", run)
+        pid = fork_program(f"shoal-{name}", run, child.last_error.writer)
         theirs.close()
         self.channels[name] = ControlChannel(name, ours)
         return pid
 
-    def _close_inherited(self) -> None:
+    def _close_inherited(self, forked: Child) -> None:
         """Close descriptors in a forked child that only the supervisor may have."""
         for channel in self.channels.values():
             channel.close()
+        self.error_responder.close()
         pidfds = [child.pidfd for child in self.children if child.pid is not None]
         for descriptor in (
             *pidfds,
+            *(child.last_error.reader for child in self.children),
+            *(child.last_error.writer for child in self.children if child is not forked),
             *self._private_descriptors,
             *self.kept_descriptors.descriptors(),
         ):
@@ -140,4 +156,5 @@ class Processes:
                 path.unlink()
         argv = (*self.etcd_command.argv, *self.etcd_extra_flags)
         self.etcd_extra_flags = ()
-        return execute("etcd", argv, self.etcd_command.env, directory, self._locks)
+        log = self.etcd.last_error.writer
+        return execute("etcd", argv, self.etcd_command.env, directory, self._locks, log)

@@ -113,7 +113,7 @@ class RequestHandler:
                 self._notify_systemd(request)
                 reply("")
             case KeepDescriptor():
-                reply(self._keep_descriptor(request, descriptors[0]))
+                reply(self.keep_descriptor(request, descriptors[0]))
             case DropDescriptor(name):
                 self._drop_descriptor(name)
                 reply("")
@@ -129,12 +129,14 @@ class RequestHandler:
 
     def _notify_systemd(self, request: Ready | NeedTime) -> None:
         if isinstance(request, Ready):
+            self._processes.agent.is_ready = True
             self._systemd.notify_ready()
             return
         self._systemd.extend_timeout(request.seconds + _CHILDREN_SECONDS)
         self._processes.agent.postpone_kill(request.seconds + STOP_SECONDS)
 
-    def _keep_descriptor(self, request: KeepDescriptor, descriptor: int) -> str:
+    def keep_descriptor(self, request: KeepDescriptor, descriptor: int) -> str:
+        """Take over a descriptor; return an error, or ""."""
         if request.over_restarts:
             self._systemd.store_descriptor(request.name, descriptor)
         return self._processes.kept_descriptors.keep(

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from shoal.common.linux import libc
+from shoal.supervisor.last_error import write_exception
 
 _PR_SET_NAME = 15
 _PR_SET_TIMERSLACK = 29
@@ -25,8 +26,11 @@ _TIMER_SLACK_NANOSECONDS = 1_000_000
 _OOM_SCORE = -900
 
 
-def fork_program(name: str, run: Callable[[], int | None]) -> int:
-    """Fork a child that calls `run` and exits with its result; return the child's pid."""
+def fork_program(name: str, run: Callable[[], int | None], errors: int) -> int:
+    """Fork a child that calls `run` and exits with its result; return the child's pid.
+
+    An exception that ends the child is also written to the descriptor `errors`.
+    """
     parent = os.getpid()
     pid = _fork()
     if pid:
@@ -37,19 +41,27 @@ def fork_program(name: str, run: Callable[[], int | None]) -> int:
         status = run() or 0
     except SystemExit as end:
         status = end.code if isinstance(end.code, int) else int(end.code is not None)
-    except BaseException:  # noqa: BLE001 - the child must not return into the supervisor's code
+        if isinstance(end.code, str):
+            write_exception(errors, end)
+    except BaseException as error:  # noqa: BLE001 - it must not return into the supervisor
+        write_exception(errors, error)
         traceback.print_exc()
     finally:
         _exit(status)
 
 
 def execute(
-    name: str, argv: Sequence[str], env: Mapping[str, str], directory: Path, keep: Sequence[int]
+    name: str,
+    argv: Sequence[str],
+    env: Mapping[str, str],
+    directory: Path,
+    keep: Sequence[int],
+    errors: int,
 ) -> int:
     """Fork and execute a program, protected from the OOM killer; return its pid.
 
     It gets 1 ms of timer slack, to coalesce wake-ups. The descriptors in `keep` stay open in
-    the program.
+    the program, and `errors` becomes its standard error.
 
     Raises:
         OSError: the program cannot be executed.
@@ -69,6 +81,7 @@ def execute(
     try:
         _set_up_child(name, parent)
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+        os.dup2(errors, 2)
         os.chdir(directory)
         _protect_from_oom_killer()
         libc.LIBC.prctl(_PR_SET_TIMERSLACK, _TIMER_SLACK_NANOSECONDS, 0, 0, 0)

@@ -14,10 +14,10 @@ from typing import Protocol
 import structlog
 
 from shoal.common.engine_http.server import bind_unix
+from shoal.common.host.kept_sockets import LISTENING, kept_name
 from shoal.model.errors import ClusterError
 
 _log = structlog.get_logger(__name__)
-_PREFIX = "listening-"
 
 
 class DescriptorKeeper(Protocol):
@@ -46,12 +46,12 @@ class ListeningSockets:
         self._kept = {
             name: socket.socket(fileno=descriptor)
             for name, descriptor in kept_descriptors.items()
-            if name.startswith(_PREFIX)
+            if name.startswith(LISTENING)
         }
 
     async def open(self, path: Path, group: int) -> socket.socket:
         """Return a listening socket at this path, reusing a kept one if still valid."""
-        existing = self._kept.pop(_name(path), None)
+        existing = self._kept.pop(kept_name(path), None)
         if existing is not None:
             os.chown(path, -1, group)
             return existing
@@ -60,7 +60,7 @@ class ListeningSockets:
         if self._keeper is not None:
             try:
                 await self._keeper.keep_descriptor(
-                    _name(path), bound.fileno(), over_restarts=True
+                    kept_name(path), bound.fileno(), over_restarts=True
                 )
             except ClusterError as error:
                 _log.warning(
@@ -77,9 +77,3 @@ class ListeningSockets:
             if self._keeper is not None:
                 await self._keeper.drop_descriptor(name)
         self._kept.clear()
-
-
-def _name(path: Path) -> str:
-    """Return a socket's descriptor name, with the inode to detect a replaced file."""
-    inode = path.stat().st_ino if path.is_socket() else 0
-    return f"{_PREFIX}{path.name}-{inode}"

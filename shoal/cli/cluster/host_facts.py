@@ -28,7 +28,8 @@ part identity; cat /proc/sys/kernel/random/boot_id; readlink /proc/self/ns/net
 part disk; df -Pk /var/lib/shoal || df -Pk /var/lib
 part version; shoal --version
 part package; dpkg-query -W -f '${db:Status-Status} ${Version}' shoal
-part running; shoal dial-stdio ${1:+"$1"} && echo yes
+# While the agent keeps crashing, the socket answers with an error, or before 0.5 not at all.
+part running; timeout 20 shoal dial-stdio ${1:+"$1"} && echo yes
 part node; ls /var/lib/shoal/identity
 part swarm; ls /var/lib/docker/swarm/state.json
 part addresses; ip -o addr show scope global
@@ -54,7 +55,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
         free_bytes: on the file system of /var/lib/shoal; None if unknown.
         shoal_version: of the `shoal` on root's PATH; empty if there is none.
         package_version: of the Debian package `shoal`, if that is completely installed.
-        is_running: Shoal's socket accepts connections.
+        is_running: Shoal's agent accepts connections.
         has_node_identity: its state directory has the certificate of a cluster's node.
         is_in_docker_swarm: its Docker Engine is a node of a swarm.
         addresses: the IP addresses of its interfaces.
@@ -119,7 +120,7 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,
         shoal_version=line("version").removeprefix("shoal "),
         package_version=package_version if status == "installed" else "",
-        is_running=line("running").endswith("yes"),
+        is_running=line("running").endswith("yes") and "HTTP/1.1 503" not in line("running"),
         has_node_identity=bool(line("node")),
         is_in_docker_swarm=bool(line("swarm")),
         addresses=_addresses(parts.get("addresses", "")),
