@@ -24,7 +24,7 @@ from shoal.model.access.records import (
     SignInLink,
     User,
 )
-from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence
+from shoal.model.alerts import Alert, AlertChannel, AlertSettings, AlertSilence, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.app_definitions import AppArrival, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
@@ -196,6 +196,7 @@ KINDS = (
     Kind(AlertChannel, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
     Kind(AlertSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(AlertSilence, Owner.CLUSTER, Lifetime.CUSTOM),  # <what it matches>
+    Kind(AlertTimers, Owner.CLUSTER, Lifetime.CUSTOM),  # leader
     Kind(AccessSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(User, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
     Kind(DashboardDomain, Owner.CLUSTER, Lifetime.CUSTOM),

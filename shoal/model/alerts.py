@@ -8,6 +8,7 @@ from msgspec import Struct, field
 from shoal.model.objects import EPOCH, KeyedObject
 
 SETTINGS_NAME = "settings"
+TIMERS_NAME = "leader"
 
 
 class AlertSettings(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -83,3 +84,17 @@ class Alert(KeyedObject, frozen=True, kw_only=True, gc=False):
     def name(self) -> str:
         """The alert's user-visible id, included in all its notifications."""
         return self.id.partition("/")[2]
+
+
+class AlertTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The delays that are running, by cause, so that the next leader continues them.
+
+    Attributes:
+        appeared: since when a problem without an alert has lasted.
+        vanished: since when the problem of a firing alert has been gone.
+    """
+
+    table = "alert-timers"
+
+    appeared: Mapping[str, datetime] = field(default_factory=dict)
+    vanished: Mapping[str, datetime] = field(default_factory=dict)

@@ -14,7 +14,7 @@ from manager.backup.volumes.coverage import all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, adopted_volumes, is_stopped
-from shoal.model.alerts import Alert
+from shoal.model.alerts import Alert, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_temporary
 from shoal.model.apps.placement import AppPlacement, PathRule
@@ -51,7 +51,7 @@ _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
     *(MeshSettings, MeshMember, NodeAddresses, ConstraintWaivers, Alert, OneOff),
     *(OutdatedCopy, DiscardedCopy, ReplicatedVolume, VolumeRequest, VolumeHold),
     *(AppRestore, ImageRecoveryFailure, PendingTakeOver, Recreation, RollingReboot),
-    DnsAddresses,
+    *(DnsAddresses, AlertTimers),
 )
 _ORPHANED = "its node belongs to the cluster from whose backup this one was created"
 

@@ -17,12 +17,12 @@ from manager.controller_runner import Context
 from manager.monitoring.alerts import records
 from manager.monitoring.alerts.local_copy import LocalCopy
 from manager.monitoring.alerts.outbox import Deliver, Outbox
-from manager.monitoring.alerts.rules import Tracker, settings_of
+from manager.monitoring.alerts.rules import Tracker, settings_of, unknown_causes
 from manager.store.commit import OUTCOME_SECONDS
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.alerts import Alert, AlertChannel
-from shoal.model.api.problems import Problem, ProblemKind
+from shoal.model.api.problems import NO_QUORUM, TWO_MANAGERS, Problem, ProblemKind
 from shoal.model.changes import Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -62,9 +62,10 @@ class _Notifier:
             return False
         return True
 
-    def _observe(self, tracker: Tracker, problems: Iterable[Problem]) -> None:
+    def _observe(self, tracker: Tracker, problems: Sequence[Problem]) -> None:
         delay = timedelta(seconds=settings_of(self._memory).delay)
-        tracker.observe(problems, self._clock.now(), delay)
+        unknown = unknown_causes(self._memory, problems)
+        tracker.observe(problems, self._clock.now(), delay, unknown)
 
     async def _retire(self, tracker: Tracker) -> None:
         """Stop tracking finished alerts once they are stored."""
@@ -101,20 +102,20 @@ class LeaderAlerts(_Notifier):
 
     def _inherit_alerts(self) -> Tracker:
         stored = self._memory.all_keyed(Alert)
-        inherited = (alert for alert in stored if alert.kind != ProblemKind.QUORUM_LOST)
-        return Tracker(inherited, lambda _: self._operations.ids.new()[:_NAME_LENGTH])
+        inherited = (alert for alert in stored if alert.cause != NO_QUORUM)
+        timers = records.recent_timers(self._memory, self._clock.now())
+        return Tracker(inherited, lambda _: self._operations.ids.new()[:_NAME_LENGTH], timers)
 
     async def _round(self, tracker: Tracker) -> None:
         problems = await self._problems()
-        if any(problem.kind is ProblemKind.QUORUM_LOST for problem in problems):
+        if any(problem.id == NO_QUORUM for problem in problems):
             return
         # Having two managers is a choice, not an incident.
-        self._observe(
-            tracker, (p for p in problems if p.kind is not ProblemKind.QUORUM_AT_RISK)
-        )
+        self._observe(tracker, [p for p in problems if p.id != TWO_MANAGERS])
         # Stored first, so that the next leader uses the same id. If the store refuses the
         # write, the alerts are sent anyway.
-        await self._write(records.saving(self._memory, tracker.alerts.values()))
+        timers = records.saving_timers(self._memory, tracker, self._clock.now())
+        await self._write((*records.saving(self._memory, tracker.alerts.values()), *timers))
         if not self._context.is_active():
             return
         await self._outbox.send(tracker)
@@ -154,7 +155,7 @@ class LeaderlessAlerts(_Notifier):
         firing = {
             alert.cause for alert in self._memory.all_keyed(Alert) if not alert.resolved_at
         }
-        self._observe(tracker, (p for p in found if p.kind in kinds and p.id not in firing))
+        self._observe(tracker, [p for p in found if p.kind in kinds and p.id not in firing])
         await self._outbox.send(tracker)
 
 
@@ -183,7 +184,7 @@ class StartupAlerts:
         if found := await self._problems(memory):
             # Saved in the copy: the process may restart before the delay has passed.
             since = self._since = self._since or self._clock.now()
-            if self._clock.now() - since >= timedelta(seconds=settings_of(memory).delay):
+            if abs(self._clock.now() - since) >= timedelta(seconds=settings_of(memory).delay):
                 tracker.observe(found, since, timedelta())
                 await self._outbox.send(tracker)
             await self._copy.update(memory, tracker.alerts.values(), since)

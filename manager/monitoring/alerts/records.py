@@ -1,17 +1,20 @@
 """Computes the store changes that persist a `Tracker`'s alerts. Pure."""
 
 from collections.abc import Iterable, Iterator, Mapping
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.monitoring.alerts.rules import Tracker
 from manager.store import activity_log, keys
+from manager.store.keyed_changes import put
 from manager.view import View
-from shoal.model.alerts import Alert, AlertChannel, AlertSilence
+from shoal.model.alerts import TIMERS_NAME, Alert, AlertChannel, AlertSilence, AlertTimers
 from shoal.model.audit import SHOAL, Entry
 from shoal.model.changes import Create, Delete, Group, Record, Update
 
 KEPT_RESOLVED = 100
+_TIMERS_RENEWED, _TIMERS_TRUSTED = timedelta(minutes=1), timedelta(minutes=5)
 
 
 def saving(view: View, alerts: Iterable[Alert]) -> Iterator[Group]:
@@ -25,6 +28,32 @@ def saving(view: View, alerts: Iterable[Alert]) -> Iterator[Group]:
             yield Group((Create(alert),), records=tuple(records))
         elif (new := replace(alert, version=stored.version, guard=stored.guard)) != stored:
             yield Group((Update(new),), records=tuple(records))
+
+
+def recent_timers(view: View, now: datetime) -> AlertTimers | None:
+    """Return the last leader's timers, unless nobody has watched their problems for long."""
+    stored = view.keyed(AlertTimers, TIMERS_NAME)
+    return stored if stored and abs(now - stored.updated_at) < _TIMERS_TRUSTED else None
+
+
+def saving_timers(view: View, tracker: Tracker, now: datetime) -> Iterator[Group]:
+    """Yield the change that stores the running timers, renews them, or deletes them."""
+    stored = view.keyed(AlertTimers, TIMERS_NAME)
+    if not tracker.appeared and not tracker.vanished:
+        if stored is not None:
+            yield Group((Delete(stored),))
+    elif (
+        stored is None
+        or (stored.appeared, stored.vanished) != (tracker.appeared, tracker.vanished)
+        or abs(now - stored.updated_at) >= _TIMERS_RENEWED
+    ):
+        timers = AlertTimers(
+            id=AlertTimers.id_for(TIMERS_NAME),
+            updated_at=now,
+            appeared=tracker.appeared,
+            vanished=tracker.vanished,
+        )
+        yield Group((put(view, timers),))
 
 
 def tidying(

@@ -1,10 +1,11 @@
 """Decides when alerts fire and resolve, and which channels to notify. Pure."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.monitoring.problems.quorum import is_lost
 from manager.view import View
 from shoal.model.alerts import (
     SETTINGS_NAME,
@@ -12,11 +13,15 @@ from shoal.model.alerts import (
     AlertChannel,
     AlertSettings,
     AlertSilence,
+    AlertTimers,
     Delivery,
 )
 from shoal.model.api.alerts import ChannelKind
 from shoal.model.api.problems import (
+    NO_QUORUM,
+    NO_REPORT,
     OF_GIT,
+    OF_HOST,
     ON_ONE_NODE,
     PARTLY_UPDATED,
     Problem,
@@ -40,6 +45,9 @@ _RISKS = (
 )
 """Risks to a service or its data, which say nothing about whether the service works."""
 _RISK_IDS = (PARTLY_UPDATED, ON_ONE_NODE, OF_GIT)
+_UNREACHABLE = "unreachable/"
+_FROM_REPORTS = (OF_HOST, "disk/", "memory-limits/")
+"""With a node's ID, the start of the IDs of problems that only its report shows."""
 _MAX_TEXT = 1000
 
 
@@ -48,21 +56,47 @@ def settings_of(view: View) -> AlertSettings:
     return found or AlertSettings(id=AlertSettings.id_for(SETTINGS_NAME))
 
 
+def unknown_causes(view: View, problems: Sequence[Problem]) -> tuple[str, ...]:
+    """Return the start of the IDs of problems that may be absent for lack of a report."""
+    silent = {name for p in problems if p.id == NO_REPORT for name in p.hosts}
+    cut_off = {name for p in problems if p.id.startswith(_UNREACHABLE) for name in p.hosts}
+    return tuple(
+        prefix + node.id
+        for node in view.nodes()
+        if is_lost(node) or node.name in silent or node.name in cut_off
+        for prefix in (*_FROM_REPORTS, *([_UNREACHABLE] if node.name in silent else []))
+    )
+
+
 class Tracker:
     """Fires an alert once a problem has lasted for the delay, and resolves it likewise.
 
     Attributes:
         alerts: the alerts, by their ids in the store.
         problems: the most recently observed problems, by cause.
+        appeared, vanished: the running timers, as in `AlertTimers`.
     """
 
-    def __init__(self, alerts: Iterable[Alert], new_name: Callable[[Problem], str]) -> None:
+    def __init__(
+        self,
+        alerts: Iterable[Alert],
+        new_name: Callable[[Problem], str],
+        timers: AlertTimers | None = None,
+    ) -> None:
         self.alerts = {alert.id: alert for alert in alerts}
         self.problems: Mapping[str, Problem] = {}
         self._new_name = new_name
-        self._changed_at: dict[str, datetime] = {}
+        self.appeared: Mapping[str, datetime] = timers.appeared if timers else {}
+        self.vanished: Mapping[str, datetime] = timers.vanished if timers else {}
 
-    def observe(self, problems: Iterable[Problem], now: datetime, delay: timedelta) -> None:
+    def observe(
+        self,
+        problems: Iterable[Problem],
+        now: datetime,
+        delay: timedelta,
+        unknown: tuple[str, ...] = (),
+    ) -> None:
+        """Advance the timers. A cause that starts with one of `unknown` is never gone."""
         self.problems = {p.id: p for p in problems if is_alerted(p)}
         firing = {one.cause: one for one in self.alerts.values() if one.resolved_at is None}
         suffering = {
@@ -79,20 +113,18 @@ class Tracker:
             and not cause.startswith(_RISK_IDS)
             and suffering.intersection(alert.services)
         }
-        changed = (self.problems.keys() ^ firing.keys()) - lasting
-        self._changed_at = {
-            cause: self._changed_at.get(cause, now) for cause in sorted(changed)
-        }
-        for cause, since in list(self._changed_at.items()):
-            if now - since < delay:
-                continue
-            del self._changed_at[cause]
-            if cause in firing:
-                alert = replace(firing[cause], resolved_at=since)
-            else:
-                problem = self.problems[cause]
-                alert = alert_of(problem, self._new_name(problem), since)
+        unsure = {cause for cause in (*firing, *self.appeared) if cause.startswith(unknown)}
+        present = self.problems.keys() | unsure
+        appeared = _timers(present - firing.keys(), self.appeared, now)
+        vanished = _timers(firing.keys() - present - lasting, self.vanished, now)
+        for cause in _expired(appeared, now - delay, self.problems):
+            problem = self.problems[cause]
+            alert = alert_of(problem, self._new_name(problem), appeared.pop(cause))
             self.alerts[alert.id] = alert
+        for cause in _expired(vanished, now - delay, firing):
+            alert = replace(firing[cause], resolved_at=vanished.pop(cause))
+            self.alerts[alert.id] = alert
+        self.appeared, self.vanished = appeared, vanished
         for cause in firing.keys() & self.problems.keys():
             old = firing[cause]
             new = alert_of(self.problems[cause], old.name, old.created_at)
@@ -131,7 +163,7 @@ class Tracker:
         if last is None or not last.told or last.told == Severity.WARNING != alert.severity:
             return True
         repeat = 0 if alert.kind == ProblemKind.ROLLED_BACK else settings_of(view).repeat
-        return 0 < repeat <= (now - last.at).total_seconds()
+        return 0 < repeat <= abs(now - last.at).total_seconds()  # the clock may be set back
 
     def delivered(self, alert: Alert, channel: str, now: datetime) -> None:
         told = RESOLVED if alert.resolved_at is not None else alert.severity
@@ -156,6 +188,19 @@ class Tracker:
             for alert in self.alerts.values()
             if alert.resolved_at and alert.id not in owed
         ]
+
+
+def _timers(
+    causes: Iterable[str], running: Mapping[str, datetime], now: datetime
+) -> dict[str, datetime]:
+    """Start or continue a timer for each cause. One from a clock that was ahead restarts."""
+    return {cause: min(running.get(cause, now), now) for cause in sorted(causes)}
+
+
+def _expired(
+    timers: Mapping[str, datetime], limit: datetime, among: Container[str]
+) -> list[str]:
+    return [cause for cause, since in timers.items() if since <= limit and cause in among]
 
 
 def alert_of(problem: Problem, name: str, since: datetime) -> Alert:
@@ -184,7 +229,7 @@ def is_silenced(view: View, alert: Alert, now: datetime) -> bool:
     """
     silent = {silence.match for silence in view.all_keyed(AlertSilence) if now < silence.until}
     services = () if alert.kind in _OF_HOSTS else alert.services
-    hosts = () if alert.kind == ProblemKind.QUORUM_LOST or services else alert.hosts
+    hosts = () if alert.cause == NO_QUORUM or services else alert.hosts
     return not silent.isdisjoint((ALL, alert.cause, alert.kind)) or any(
         names and silent.issuperset(names) for names in (services, hosts)
     )

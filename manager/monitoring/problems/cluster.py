@@ -12,7 +12,15 @@ from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.view import View
-from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
+from shoal.model.api.problems import (
+    NO_QUORUM,
+    TWO_MANAGERS,
+    Action,
+    Problem,
+    ProblemKind,
+    Request,
+    Severity,
+)
 from shoal.model.api.quorum import RECOVER_COMMAND
 from shoal.model.api.shoal_routes import BACKUP_RUN, CERTIFICATE_REMOVE, CERTIFICATE_RETRY
 from shoal.model.backup import BackupSchedule
@@ -32,7 +40,7 @@ def quorum_problems(view: View, facts: Facts) -> Iterator[Problem]:
             "shoal node promote NODE" if has_worker else "shoal node add --manager USER@HOST"
         )
         yield Problem(
-            id="managers",
+            id=TWO_MANAGERS,
             kind=ProblemKind.QUORUM_AT_RISK,
             severity=Severity.WARNING,
             title="The quorum is at risk: there are two managers",
@@ -52,7 +60,7 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
     )
     check = Action(label="Check each manager", command="shoal doctor")
     return Problem(
-        id="quorum",
+        id=NO_QUORUM,
         kind=ProblemKind.QUORUM_LOST,
         severity=Severity.CRITICAL,
         title="The managers have no quorum",

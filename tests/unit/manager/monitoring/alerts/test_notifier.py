@@ -4,7 +4,7 @@ import asyncio
 import copy
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
 
@@ -22,19 +22,20 @@ from manager.monitoring.alerts.notifier import (
 )
 from manager.monitoring.alerts.outbox import Deliver
 from manager.monitoring.alerts.records import KEPT_RESOLVED
+from manager.monitoring.alerts.rules import Tracker
 from manager.monitoring.alerts.status import alerts_status
 from manager.store import keys
 from manager.store.kv import DeleteRange
 from manager.store.memory import Memory
 from shoal.model.alerts import AlertChannel, AlertSilence
 from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
-from shoal.model.api.problems import Problem, ProblemKind, Severity
+from shoal.model.api.problems import NO_REPORT, Problem, ProblemKind, Severity
 from shoal.model.audit import Selection
 from shoal.model.changes import Create, Delete
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.take_over import PENDING, PendingTakeOver
-from tests.builders import make_service
+from tests.builders import at, make_service
 from tests.controllers import run_controller
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.manager_api import MANAGER2, ME, Manager, running_manager
@@ -317,3 +318,71 @@ async def test_alerts_are_sent_before_the_take_over_but_no_heartbeats() -> None:
         await lab.manager.write(Delete(lab.manager.memory.find(identity)))
         await lab.sent_during(10)
         assert lab.beats == 1
+
+
+async def sent_by_changing_leaders(lab: Lab, terms: int, *problems: Problem) -> list[Message]:
+    """Return what is sent while each leader lasts for 2 seconds."""
+    sent: list[Message] = []
+    for term in range(terms):
+        await lab.elect((MANAGER2, ME)[term % 2])
+        sent += await lab.sent_during(2, *problems)
+    return sent
+
+
+async def test_alert_fires_and_resolves_while_each_leader_lasts_seconds() -> None:
+    async with alerting() as lab:
+        assert await sent_by_changing_leaders(lab, 7, CRASH) == []
+        (fired,) = await sent_by_changing_leaders(lab, 3, CRASH)
+        assert await sent_by_changing_leaders(lab, 7) == []
+        (resolved,) = await sent_by_changing_leaders(lab, 3)
+        assert (fired.status, resolved.status, resolved.id) == ("firing", "resolved", fired.id)
+
+
+async def test_timer_from_before_a_long_outage_starts_again() -> None:
+    async with alerting() as lab:
+        await lab.sent_during(5, CRASH)
+        lab.leading[0].cancel()
+        await lab.sent_during(400, CRASH)
+        await lab.elect(MANAGER2)
+        assert await lab.sent_during(10, CRASH) == []
+        assert len(await lab.sent_during(10, CRASH)) == 1
+
+
+async def test_long_delay_survives_a_change_of_leader() -> None:
+    async with alerting() as lab:
+        await lab.configuration.change_settings(SettingsSpec(delay="7m"))
+        assert await lab.sent_during(400, CRASH) == []
+        await lab.elect(MANAGER2)
+        assert len(await lab.sent_during(30, CRASH)) == 1
+
+
+@pytest.mark.parametrize("kind", ["disk-filling", "quorum-at-risk", "quorum-lost"])
+async def test_problem_of_a_host_is_alerted_unless_its_node_is_silenced(kind: str) -> None:
+    of_m1, of_m2 = (
+        problem(f"on-host/{node}/store/x", kind, hosts=(name,))
+        for node, name in ((ME, "m1"), (MANAGER2, "m2"))
+    )
+    async with alerting() as lab:
+        await lab.configuration.silence(SilenceSpec(match="m2", duration="1h"))
+        sent = await lab.sent_during(20, of_m1, of_m2, CRASH)
+        assert {message.cause for message in sent} == {of_m1.id, CRASH.id}
+        await lab.elect(MANAGER2)
+        assert await lab.sent_during(20, of_m1, of_m2, CRASH) == []
+
+
+@pytest.mark.parametrize("cause", ["on-host/{}/file/x", "disk/{}", "unreachable/{}"])
+async def test_alert_is_not_resolved_while_its_node_does_not_report(cause: str) -> None:
+    async with alerting() as lab:
+        no_report = problem(NO_REPORT, "node-unreachable", "warning", hosts=("m2",))
+        (fired,) = await lab.sent_during(20, problem(cause.format(MANAGER2), "disk-filling"))
+        assert await lab.sent_during(40, no_report) == []
+        assert [(one.id, one.status) for one in await lab.sent_during(20)] == [
+            (fired.id, "resolved")
+        ]
+
+
+def test_alert_fires_after_its_delay_when_the_clock_was_set_back() -> None:
+    tracker, delay = Tracker((), lambda problem: problem.id), timedelta(seconds=15)
+    for second in (10**6, 0, 15):
+        tracker.observe([CRASH], at(second), delay)
+    assert [alert.cause for alert in tracker.alerts.values()] == [CRASH.id]
