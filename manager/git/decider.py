@@ -24,6 +24,7 @@ from manager.git.branches import (
 )
 from manager.git.settings import check_branch
 from manager.git.urls import port_hint
+from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.reviews.claims import claim, ending
 from manager.view import View
@@ -188,11 +189,15 @@ def _due(view: View, source: GitSource, branch: GitBranch, now: datetime) -> dat
     if branch.state == BranchState.QUEUED:
         return now
     if branch.state == BranchState.RETRYING:
+        if branch.ended and is_in_future(branch.ended, now):
+            return now
         delay: timedelta = FIRST_RETRY * (1 << min(branch.failures - 1, 10))
         return (branch.ended or now) + min(delay, LONGEST_RETRY)
     if branch.is_review or not (source.refresh and branch.deployed):
         return None
-    due = next_run(source.refresh, max(branch.started or branch.created_at, source.updated_at))
+    times = (branch.started or branch.created_at, source.updated_at)
+    since = max((time for time in times if not is_before_correction(time, now)), default=None)
+    due = next_run(source.refresh, since) if since else now
     if due and due <= now and (running_rollout(view, branch.app) or successor(view, branch)):
         return None
     return due

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.orchestration.orchestrator.clock_skew import is_before_correction
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
 from manager.store.keyed_changes import put
@@ -39,14 +40,15 @@ def why_paused(view: View) -> str:
 
 def due_changes(view: View, leader: NodeID, now: datetime, ids: IdSource) -> Iterator[Change]:
     """Yield the schedule's next time once it is due, and the queue of this run."""
-    schedule = view.keyed(RebootSchedule, SCHEDULE)
-    if schedule is None or now < schedule.due_at:
+    if (schedule := view.keyed(RebootSchedule, SCHEDULE)) is None:
+        return
+    if now < schedule.due_at and not is_before_correction(schedule.updated_at, now):
         return
     due_at = next_run(schedule.cron, now) or now + timedelta(days=365)
     yield Update(replace(schedule, due_at=due_at, updated_at=now))
     cluster, last = view.cluster(), view.keyed(RollingReboot, QUEUE)
     is_of_backup = cluster and cluster.forced_at and schedule.due_at <= cluster.forced_at
-    if is_of_backup or now > schedule.due_at + WINDOW:
+    if is_of_backup or not schedule.due_at <= now <= schedule.due_at + WINDOW:
         return
     if why_paused(view) or (last is not None and last.is_running):
         return

@@ -108,7 +108,9 @@ class DefinitionBackups:
     ) -> bool:
         identity, at = self._found.get(record.app, ((), now))
         is_plain = record.requested_at is None and not record.error
-        return is_plain and identity == _identity(schedule, read) and now - at < _TRUSTED_FOR
+        return (
+            is_plain and identity == _identity(schedule, read) and abs(now - at) < _TRUSTED_FOR
+        )
 
     async def _update(
         self, app: str, change: Callable[[DefinitionBackup], DefinitionBackup]
@@ -184,7 +186,9 @@ class DefinitionBackups:
         """Delete the definitions that no backup of a volume belongs to, once a day."""
         now, covered = self._clock.now(), covered_apps(self._view)
         records = [record_of(self._view, app) for app in apps if app in covered]
-        due = [r.app for r in records if now - (r.thinned_at or r.created_at) >= PRUNE_EVERY]
+        due = [
+            r.app for r in records if abs(now - (r.thinned_at or r.created_at)) >= PRUNE_EVERY
+        ]
         check = verification_of(self._view)
         if not due or (check is not None and (check.error or check.unverified_since)):
             return  # an old definition may be the only intact one

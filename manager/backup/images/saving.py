@@ -61,7 +61,8 @@ class ImageBackups:
         record = image_backup_of(self._memory)
         if not record.error:
             return None
-        return (record.updated_at + _RETRY - self._clock.now()).total_seconds()
+        waited = abs(self._clock.now() - record.updated_at)  # the clock may be set back
+        return (_RETRY - waited).total_seconds()
 
     async def store(self) -> bool:
         result = image_backup_of(self._memory)

@@ -214,7 +214,8 @@ class BackupJob:
 
     async def _verify(self, repository: Repository) -> None:
         record = self._record
-        is_recent = record.verified_at and self._now() - record.verified_at < VERIFY_EVERY
+        # In both directions, because the clock may have been set back.
+        is_recent = record.verified_at and abs(self._now() - record.verified_at) < VERIFY_EVERY
         if is_recent and not record.damage:
             return
         try:
@@ -240,7 +241,7 @@ class BackupJob:
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
         await repository.forget(with_other_files(old, snapshots, now))
-        if is_urgent or now - (record.pruned_at or record.created_at) >= PRUNE_EVERY:
+        if is_urgent or abs(now - (record.pruned_at or record.created_at)) >= PRUNE_EVERY:
             await repository.prune()
             await self._store(pruned_at=now)
 

@@ -7,6 +7,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime, timedelta
 from functools import partial
 
+from msgspec.structs import replace
+
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.backup_job import BackupJob
 from manager.backup.volumes.coverage import AppVolume, all_volumes
@@ -20,7 +22,7 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Change, Create, Delete, Group
+from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.states import TaskState
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
@@ -58,8 +60,7 @@ class VolumeBackups:
         volumes, schedule = all_volumes(view), schedule_of(view)
         covered = [v for v in volumes if schedule is not None and schedule.backs_up(v)]
         if changes := list(self._record_changes(volumes, covered, now)):
-            groups = [Group((change,), "track volume backups") for change in changes]
-            await view.wait_for((await self._tools.commit.commit(groups)).revision)
+            await self._write(changes)
             return 0.0
         restores = [restore for restore in view.all_keyed(AppRestore) if not restore.has_ended]
         reserved = {name for restore in restores for name in _repositories(restore)}
@@ -76,11 +77,25 @@ class VolumeBackups:
         self._cancel_all_but(keys | {_TEST} if goes_on else keys)
         for restore in restores:
             self._jobs.start(restore.run, partial(self._restore, restore))
+        if changes := list(self._abandoned_backups(able)):
+            await self._write(changes)
+            return 0.0
         if schedule is None:
             return _LONGEST_SLEEP if view.all_keyed(AppRestore) else None
         seconds = min(self._start_due(schedule, able, now), default=_LONGEST_SLEEP)
         self._start_test(tests)
         return seconds
+
+    async def _write(self, changes: Sequence[Change]) -> None:
+        groups = [Group((change,), "track volume backups") for change in changes]
+        await self._view.wait_for((await self._tools.commit.commit(groups)).revision)
+
+    def _abandoned_backups(self, able: Sequence[AppVolume]) -> Iterator[Change]:
+        """End the backups that were cancelled, and that no leader will resume for now."""
+        resumed = {VolumeBackupRecord.id_for(volume.key) for volume in able}
+        for record in self._view.all_keyed(VolumeBackupRecord):
+            if record.started_at is not None and record.id not in resumed:
+                yield Update(replace(record, started_at=None))
 
     def _due_tests(
         self, volumes: Sequence[AppVolume], restores: Sequence[AppRestore], now: datetime

@@ -6,6 +6,13 @@ from shoal.model.objects import EPOCH, Task
 
 TOLERATED = timedelta(seconds=2)
 """A smaller clock skew only lengthens a wait by that much."""
+_CORRECTION = timedelta(hours=3)
+"""As in cron, a schedule waits for a clock that is set back by less, and so repeats no run."""
+
+
+def is_before_correction(recorded: datetime, now: datetime) -> bool:
+    """Whether a past event's timestamp is too far ahead to base a schedule on."""
+    return recorded > now + _CORRECTION
 
 
 def is_in_future(recorded: datetime, now: datetime) -> bool:

@@ -13,6 +13,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.orchestration.orchestrator.clock_skew import is_before_correction
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.view import View, awaits_take_over, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
@@ -129,10 +130,14 @@ def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime
     That is the end of the last run, or the user's last change of the service if that is later.
     A change by the user clears the update status; `decide` writes it again at once.
     """
-    if service.update_status is None or service.update_status.message == UNTIL_TAKE_OVER:
+    status = service.update_status
+    if status is None or status.message == UNTIL_TAKE_OVER:
+        return now
+    if is_before_correction(status.started_at, now):
         return now
     ends = [task.status.timestamp for task in view.tasks_of_service(service.id) if task.ended]
-    return max(service.update_status.started_at, max(ends, default=service.created_at))
+    times = (status.started_at, *(ends or [service.created_at]))
+    return max(time for time in times if not is_before_correction(time, now))
 
 
 def _write_message(service: Service, message: str, now: datetime) -> Decision:

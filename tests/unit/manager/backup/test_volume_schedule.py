@@ -4,14 +4,27 @@ import asyncio
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from manager.api.backups import BackupHandlers
+from manager.apps.specs.member_readiness import Presences
 from manager.backup.volumes.status import backup_status
 from manager.monitoring.alerts.rules import Tracker
+from manager.reboots.obstacles import before_moves
 from shoal.model.api.repositories import Retention
+from shoal.model.api.volume_backups import BackupRequest, VolumeSelection
+from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.volume_backups import VolumeBackupRecord, VolumeSchedule
-from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, NODES, app_with, simulated
+from tests.simulation.virtual_time import run_virtually
+from tests.unit.manager.backup.backed_up_apps import (
+    HOUR,
+    MINUTE,
+    NODES,
+    app_with,
+    backed_up_apps,
+    simulated,
+)
 
 
 def alerted(apps) -> list[str]:
@@ -194,3 +207,45 @@ async def test_records_of_a_removed_app_go_with_its_volumes(apps) -> None:
     await apps.disks.report(home)
     await asyncio.sleep(2 * MINUTE)
     assert not apps.memory.all_keyed(VolumeBackupRecord)
+
+
+@pytest.mark.parametrize("end", ["off", "off without a leader", "other app", "node down"])
+def test_cancelled_backup_no_longer_counts_as_running(end: str) -> None:
+    run_virtually(cancel_a_backup(end))
+
+
+async def cancel_a_backup(end: str) -> None:
+    async with backed_up_apps() as apps:
+        await apps.deploy(app_with("data"))
+        await apps.deploy(app_with("logs"), "blog")
+        await apps.schedule(cron="@yearly")
+        await apps.call(apps.handlers.back_up, BackupRequest())
+        await asyncio.sleep(3)
+        assert apps.disks.running == ["shop_data"]
+        if end == "off without a leader":
+            apps.leader.cancel()
+        if end == "other app":
+            await apps.call(apps.handlers.select, VolumeSelection(apps=("blog",)), "")
+        elif end == "node down":
+            await apps.set_up(apps.home("shop_data"), is_up=False)
+        else:
+            await apps.call(BackupHandlers(apps.manager.backend).remove_schedule)
+        if end == "off without a leader":
+            await apps.change_leader()
+        await asyncio.sleep(2)
+        assert not any(
+            r.started_at for r in apps.memory.all_keyed(VolumeBackupRecord) if r.app == "shop"
+        )
+        node = apps.memory.node(apps.home("shop_data"))
+        assert "shop" not in before_moves(apps.memory, node, Presences(apps.memory), apps.now())
+
+
+@simulated
+async def test_verification_and_pruning_go_on_after_the_clock_is_set_back(apps) -> None:
+    await apps.deploy(app_with("data"))
+    await apps.schedule(cron="@yearly")
+    (record,), ahead = apps.memory.all_keyed(VolumeBackupRecord), apps.now() + timedelta(200)
+    await apps.manager.write(Update(replace(record, verified_at=ahead, pruned_at=ahead)))
+    await apps.back_up()
+    repository = apps.storage.repositories["shop_data"]
+    assert (repository.turns, repository.prunes) == ([0, 1], 1)

@@ -1,6 +1,7 @@
 """Pushes become releases, and leave alone what the app's users have done."""
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -13,7 +14,7 @@ from manager.view import is_stopped
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.records import ProjectOrigin
-from shoal.model.changes import Delete
+from shoal.model.changes import Delete, Update
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.git.jobs import ListBranches
 from shoal.model.git.sources import GitBranch, GitLog
@@ -166,6 +167,16 @@ async def test_refresh_pulls_on_schedule_also_after_a_scale(cluster: GitCluster)
     await asyncio.sleep(7200)
     assert [work.pull for work in cluster.git.deploys] == [False, True, True]
     assert (await cluster.sync()).head.state == "unchanged"
+
+
+@with_git
+async def test_refresh_goes_on_after_the_clock_is_set_back(cluster: GitCluster) -> None:
+    await deployed(cluster, Refresh="@hourly")
+    manager = cluster.shop.manager
+    (branch,) = manager.memory.all_keyed(GitBranch)
+    await manager.write(Update(replace(branch, started=branch.started + timedelta(200))))
+    await asyncio.sleep(3600)
+    assert [work.pull for work in cluster.git.deploys] == [False, True]
 
 
 @with_git

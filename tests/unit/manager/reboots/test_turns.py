@@ -235,6 +235,14 @@ def test_schedule_begins_a_queue_only_within_an_hour_of_its_time() -> None:
     assert scheduled(cluster(make_cluster(forced_at=at(4 * 3600 + 5))), 4 * 3600 + 9) is None
 
 
+def test_schedule_goes_on_after_the_clock_is_set_back() -> None:
+    view, request = cluster(), RebootRequest(all=True, cron="0 4 * * *")
+    view.put(requests.new_schedule(view, request, at(200 * DAY)))
+    assert not list(schedule.due_changes(view, "m1", at(200 * DAY - 60), Ids()))
+    (change,) = schedule.due_changes(view, "m1", at(60), Ids())
+    assert change.object.due_at == at(4 * 3600)
+
+
 def test_schedule_is_paused_until_the_take_over_and_after_a_stop() -> None:
     view = cluster(PendingTakeOver(id=PendingTakeOver.id_for(PENDING), backup_taken_at=at(0)))
     assert scheduled(view, 4 * 3600) is None

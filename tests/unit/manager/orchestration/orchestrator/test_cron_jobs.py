@@ -124,6 +124,20 @@ def test_job_runs_on_schedule_and_reports_its_next_run() -> None:
     assert message(there) == "runs next at 2026-01-01 01:00:00 UTC"
 
 
+@pytest.mark.parametrize(("minutes_ahead", "new_runs"), [(60, []), (200 * 24 * 60, [20, 40])])
+def test_job_goes_on_after_a_large_clock_correction_but_repeats_no_run_after_a_small_one(
+    minutes_ahead: int, new_runs: list[int]
+) -> None:
+    there = world("*/20 * * * *")
+    there.now += minutes_ahead * MINUTE
+    there.settle(timedelta(minutes=21))
+    before = runs(there)
+    there.now = START
+    there.put(service(there))  # the control loop wakes all deciders when its clock goes back
+    there.settle(timedelta(minutes=59))
+    assert [minute for minute in runs(there) if minute not in before] == new_runs
+
+
 def test_run_is_skipped_while_the_previous_one_is_active() -> None:
     there = world("*/20 * * * *")
     there.settle(timedelta(minutes=19))
