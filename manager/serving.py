@@ -13,6 +13,8 @@ AT_ONCE = "replacing all tasks at once"
 """The status message of an update that ignores `Parallelism`, and the reason of its tasks."""
 STANDS_BY = "stands by in case its successor fails"
 """The reason of a task that such an update has replaced, but not stopped yet."""
+IMAGE_FIRST = "update; the old task stops once this one is prepared"
+"""The reason of a stop-first update's task that is created while the old task keeps running."""
 
 
 def gets_requests(view: View, task: Task) -> bool:
@@ -42,6 +44,14 @@ def is_wanted_and_running(task: Task) -> bool:
 def stands_by(task: Task) -> bool:
     """Whether the task is kept without requests until its successor has lasted."""
     return task.reason == STANDS_BY
+
+
+def kept_predecessor(view: View, task: Task) -> Task | None:
+    """Return the old task that a stop-first update keeps until this one has its images."""
+    if task.reason != IMAGE_FIRST or task.replaces is None:
+        return None
+    old = view.task(task.replaces)
+    return old if old is not None and old.wanted and not old.ended else None
 
 
 def is_last_to_stop(view: View, task: Task) -> bool:

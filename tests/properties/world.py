@@ -235,12 +235,19 @@ def check_place(tables: Tables, before: Task, after: Task) -> None:
         for task in tables.tasks_of_node(node.id)
         if task.wanted and not task.ended and task.status.state >= TaskState.ASSIGNED
     ]
+    there = [task for task in there if not any(follows(new, task) for new in (*there, after))]
     taken = sum(reservations_of(task.spec).memory_bytes for task in (*there, after))
     assert node.description is not None
     assert taken <= node.description.resources.memory_bytes
     if placement is not None and placement.max_replicas:
         same = [task for task in there if task.spec == after.spec]
         assert len(same) < placement.max_replicas
+
+
+def follows(new: Task, old: Task) -> bool:
+    """Whether a task has not started, and may not while the one that it replaces runs."""
+    may_run = new.desired_state is TaskState.RUNNING and old.wanted
+    return new.replaces == old.id and new.status.state < TaskState.STARTING and not may_run
 
 
 def never(tables: Tables) -> None:
@@ -260,7 +267,8 @@ def never(tables: Tables) -> None:
             if is_host_port(port) and port.published_port:
                 at = (task.node_id, protocol_of(port), port.published_port)
                 other = held.setdefault(at, task)
-                assert other is task, f"{at} is held by {other.id} and {task.id}"
+                is_pair = follows(task, other) or follows(other, task)
+                assert other is task or is_pair, f"{at} is held by {other.id} and {task.id}"
     for node in tables.nodes():
         kept = tables.totals(node.id)
         assert kept == totals.get(node.id, NO_TOTALS), f"totals of {node.id}"

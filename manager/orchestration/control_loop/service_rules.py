@@ -6,6 +6,7 @@ from manager.orchestration.control_loop import (
     sidecar_rules,
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
+from manager.serving import IMAGE_FIRST
 from manager.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
@@ -125,6 +126,14 @@ def tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
             return ()
         return dict.fromkeys(t.service_id for t in view.tasks_of_node(event.object.id))
     return service_or_tasks(event, view)
+
+
+@on_change_of(Service, Task, Node)
+def prepared_task(event: Event, view: View) -> Iterable[str]:
+    """Wake as `tasks_or_their_node`, and for each status of a task that is prepared first."""
+    if isinstance(task := event.object, Task) and task.reason == IMAGE_FIRST:
+        return service_of(task)
+    return tasks_or_their_node(event, view)
 
 
 @on_change_of(Service, Task, Node, NodeShutdown)

@@ -43,6 +43,7 @@ from manager.orchestration.orchestrator import (
     constraint_enforcer,
     cron_jobs,
     global_mode,
+    image_first,
     job_modes,
     node_health,
     one_off_tasks,
@@ -186,6 +187,13 @@ TABLE: tuple[Row, ...] = (
         service_rules.tasks_or_any_node,
         service_rules.all_services,
         rolling_update.decide,
+        UPDATE_MESSAGE,
+    ),
+    Row(
+        "image first",
+        service_rules.prepared_task,
+        service_rules.all_services,
+        image_first.decide,
         UPDATE_MESSAGE,
     ),
     Row(

@@ -12,6 +12,7 @@ from datetime import datetime
 from manager.orchestration.orchestrator import waivers
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import OutdatedTasks, creation_order
+from manager.serving import kept_predecessor
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group
 from shoal.model.errors import InvalidArgument
@@ -64,6 +65,8 @@ def misfits(view: View, node: Node) -> Iterable[tuple[Task, str]]:
     for task in sorted(tasks, key=creation_order):
         if not _constraints_hold(view, task, node):
             yield task, REASON
+        elif kept_predecessor(view, task) is not None:
+            continue  # it starts only after that task has stopped
         elif missing_resource(reservations_of(task.spec), left) is not None:
             yield task, RESOURCES_REASON
         else:

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 
 import msgspec
 
+from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
     SlotKey,
@@ -122,6 +123,13 @@ class TaskMaker(msgspec.Struct, frozen=True):
             reason=reason,
         )
         return Update(changed)
+
+
+def end_of_delay(task: Task, now: datetime) -> datetime:
+    """Return when a task's restart delay is over."""
+    if task.start_after is None or is_in_future(task.created_at, now):
+        return now
+    return task.start_after
 
 
 def final_desired_state(job: bool) -> TaskState:

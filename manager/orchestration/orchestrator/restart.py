@@ -11,14 +11,19 @@ from datetime import datetime, timedelta
 import msgspec
 
 from manager.orchestration.orchestrator.app_rollbacks import backoff, is_restoring
-from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.clock_skew import last_change_of
+from manager.orchestration.orchestrator.image_first import create_beside
 from manager.orchestration.orchestrator.lost_tasks import (
     awaits_report_until,
     create_successor,
     has_successor,
     lost_task_to_keep,
 )
-from manager.orchestration.orchestrator.new_tasks import TaskMaker, final_desired_state
+from manager.orchestration.orchestrator.new_tasks import (
+    TaskMaker,
+    end_of_delay,
+    final_desired_state,
+)
 from manager.orchestration.orchestrator.sidecar_pairs import sidecars_stop_time
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
@@ -33,6 +38,7 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.orchestration.orchestrator.start_first_pairs import is_running, tasks_to_stop
 from manager.orchestration.orchestrator.update_rules import starts_first
+from manager.serving import IMAGE_FIRST, kept_predecessor
 from manager.sidecars import why_owner_is_gone
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
@@ -98,13 +104,7 @@ def _is_in_restart_delay(task: Task, now: datetime) -> bool:
     Otherwise a task that fails during preparation would be retried without delay.
     """
     held = task.desired_state is TaskState.READY and task.ended
-    return held and _end_of_delay(task, now) > now
-
-
-def _end_of_delay(task: Task, now: datetime) -> datetime:
-    if task.start_after is None or is_in_future(task.created_at, now):
-        return now
-    return task.start_after
+    return held and end_of_delay(task, now) > now
 
 
 def _must_leave_node(view: View, task: Task) -> bool:
@@ -130,6 +130,8 @@ def _finish_replacement(
             slot_key, living[0], start_first=True, delay=delay, reason=_restart_reason(last)
         )
         changes.append(created)
+    elif due and last.reason == IMAGE_FIRST and delay is not None:
+        changes.append(create_beside(make, slot_key, living[0], delay))
     return [Group(tuple(changes), "finish the replacement of a task")]
 
 
@@ -261,6 +263,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for task in view.tasks_of_service(service):
         if task.desired_state is not TaskState.READY:
             continue
+        if not task.ended and kept_predecessor(view, task) is not None:
+            continue
         due = _earliest_start(view, task, now)
         if due <= now:
             groups.append(Group((_start(task, now),), reason="its time to start has come"))
@@ -273,12 +277,15 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     """Return when a task waiting in READY may start."""
-    earliest = _end_of_delay(task, now)
+    earliest = end_of_delay(task, now)
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest
     stop_time = longest_stop_time(before.service_spec) + sidecars_stop_time(view, before)
-    return max(earliest, task.created_at + stop_time + STOP_MARGIN)
+    since = task.created_at
+    if task.reason == IMAGE_FIRST:  # the old task was stopped later
+        since = max(since, task.start_after or since, last_change_of(before, now))
+    return max(earliest, since + stop_time + STOP_MARGIN)
 
 
 def _start(task: Task, now: datetime) -> Update:

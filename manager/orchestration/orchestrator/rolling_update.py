@@ -28,6 +28,7 @@ from manager.orchestration.orchestrator.global_mode import (
     excluded_by_platform,
     takes_tasks_now,
 )
+from manager.orchestration.orchestrator.image_first import can_keep, create_beside
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slot_monitor import SlotMonitor, deadline_of
 from manager.orchestration.orchestrator.slots import (
@@ -46,7 +47,7 @@ from manager.orchestration.orchestrator.update_rules import (
     rule_of,
     starts_first,
 )
-from manager.serving import AT_ONCE
+from manager.serving import AT_ONCE, kept_predecessor
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
@@ -163,6 +164,8 @@ def _outdated_slots(view: View, service: Service, tasks_by_slot: TasksBySlot) ->
 
 def _must_stop_old_task_first(outdated_tasks: OutdatedTasks, wanted: Sequence[Task]) -> bool:
     """Whether a slot's outdated task is still running beside its replacement."""
+    if any(kept_predecessor(outdated_tasks.view, task) for task in wanted):
+        return False
     runs = [task for task in wanted if task.status.state is TaskState.RUNNING]
     return bool(runs) and all(
         outdated_tasks.includes(t) and why_it_must_leave(outdated_tasks.view, t) is None
@@ -281,17 +284,20 @@ class _Step:
         return tuple(slots), groups
 
     def _replace(self, slot_key: SlotKey, tasks: Sequence[Task]) -> tuple[TaskID, Group]:
-        """Create a slot's new task and stop the old ones, keeping one if start-first."""
+        """Create a slot's new task and stop the old ones, keeping one that runs if possible."""
         wanted = [task for task in tasks if task.wanted]
         running = [task for task in wanted if task.status.state is TaskState.RUNNING]
         start_first = starts_first(self._make.view, self._service, slot_key)
-        kept = running[-1] if running and start_first else None
+        keeps_one = running and (start_first or can_keep(self._make.view, running[-1]))
+        kept = running[-1] if keeps_one else None
         changes: list[Change] = [
             self._make.stop(task, "replaced by an update")
             for task in wanted
             if task is not kept
         ]
-        if kept is not None:
+        if kept is not None and not start_first:
+            created = create_beside(self._make, slot_key, kept)
+        elif kept is not None:
             reason = AT_ONCE if self._is_at_once else "update"
             created = self._make.create(slot_key, kept, start_first=True, reason=reason)
         else:

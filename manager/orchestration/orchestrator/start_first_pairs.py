@@ -1,7 +1,7 @@
 """Decides which tasks to keep or stop in a slot with more than one wanted task.
 
 Pure. Called by `restart.heal`. A slot has at most two wanted tasks: the running one and, during
-a start-first update or a drain, its replacement. A running task that is up to date and can stay
+an update or a drain, its replacement. A running task that is up to date and can stay
 on its node needs no replacement, so it is not disturbed by a reverted update, or by a successor
 created while its node was down.
 """
@@ -20,7 +20,7 @@ from manager.orchestration.orchestrator.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.orchestrator.update_rules import starts_first
-from manager.serving import AT_ONCE, stands_by
+from manager.serving import AT_ONCE, kept_predecessor, stands_by
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
@@ -104,6 +104,7 @@ def _may_join(make: TaskMaker, task: Task, running: Task) -> bool:
     """
     return (
         task.status.state >= TaskState.ASSIGNED
+        or kept_predecessor(make.view, task) == running
         or why_it_must_leave(make.view, running) is not None
         or starts_first(make.view, make.service, slot_key_of(task))
     )

@@ -36,7 +36,7 @@ from manager.orchestration.scheduler.volume_hosts import (
     pinned_volumes,
     why_volume_is_busy,
 )
-from manager.serving import awaits_successor, is_down
+from manager.serving import awaits_successor, is_down, kept_predecessor
 from manager.sidecars import shares_namespaces
 from manager.start_failures import avoided_nodes
 from manager.view import View
@@ -145,12 +145,26 @@ class SchedulingPass:
                 yield from self._keep_pending(task, why)
 
     def schedule(self, tasks: Sequence[Task]) -> Iterable[Group]:
-        """Place the pending tasks of one (service, spec version)."""
+        """Place the pending tasks of one (service, spec version).
+
+        A task that starts only after its predecessor has stopped may take that one's room.
+        """
+        pairs = [(task, kept_predecessor(self._view, task)) for task in tasks]
+        placement = tasks[0].spec.placement
+        has_limit = placement is not None and placement.max_replicas
+        tasks_per_node = _tasks_per_node(self._view, tasks[0]) if has_limit else {}
+        with self._load.without_tasks([old for _, old in pairs if old is not None]):
+            for task, old in pairs:
+                if old is not None:
+                    with self._load.without_resources_of(old):
+                        yield from self._schedule([task], tasks_per_node)
+        if others := [task for task, old in pairs if old is None]:
+            yield from self._schedule(others, tasks_per_node)
+
+    def _schedule(
+        self, tasks: Sequence[Task], tasks_per_node: dict[NodeID, int]
+    ) -> Iterable[Group]:
         first = tasks[0]
-        tasks_per_node: dict[NodeID, int] = {}
-        placement = first.spec.placement
-        if placement is not None and placement.max_replicas:
-            tasks_per_node = _tasks_per_node(self._view, first)
         demand = demand_of(first.service_spec, tasks_per_node)
         filters = (*relevant_filters(demand), *self._trial)
 
@@ -485,7 +499,8 @@ def _spreads(task: Task, demand: Demand) -> bool:
 
 def _replaced_by_update(view: View, tasks: Sequence[Task]) -> Counter[NodeID]:
     """Count, by node, the tasks of older specs that keep running until these tasks do."""
-    old = (view.task(task.replaces) for task in tasks if task.replaces is not None)
+    first = (task for task in tasks if kept_predecessor(view, task) is None)
+    old = (view.task(task.replaces) for task in first if task.replaces is not None)
     return Counter(
         task.node_id
         for task in old

@@ -15,6 +15,7 @@ from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
+from manager.serving import kept_predecessor
 from manager.sidecars import (
     is_living,
     joined_tasks,
@@ -112,7 +113,8 @@ class SidecarPlacement:
         owners = [owner for owner in self._candidates(task, name) if owner.node_id == node.id]
         for other in self._view.tasks_of_service(task.service_id):
             is_held_for = task.desired_state is TaskState.READY and task.replaces == other.id
-            if other.ended or other.slot != task.slot or (is_held_for and not other.wanted):
+            stops_first = not other.wanted or other == kept_predecessor(self._view, task)
+            if other.ended or other.slot != task.slot or (is_held_for and stops_first):
                 continue
             if joined_tasks(self._view, other).get(name) in owners:
                 return f"waits for task {other.id} to stop using the network of {name}"

@@ -20,6 +20,7 @@ from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.removal import AppRemover
 from manager.apps.intents.kinds import Intent
 from manager.apps.status.history import history
+from manager.serving import kept_predecessor
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
@@ -226,6 +227,10 @@ class AppCluster:
             if not task.wanted:
                 seconds = _STOPS.get(image_of(task.service_spec).partition(":")[0], 1)
                 self._agents.create_task(self._live(task, ((seconds, TaskState.SHUTDOWN),)))
+            elif task.status.state is TaskState.ASSIGNED and kept_predecessor(
+                self.memory, task
+            ):
+                self._agents.create_task(self._live(task, ((0, TaskState.READY),)))
             elif task.desired_state > TaskState.READY and task.id not in self._started:
                 self._started.add(task.id)
                 if (fault := self.start_fault(task)) is not None:

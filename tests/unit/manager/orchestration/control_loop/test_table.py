@@ -118,6 +118,7 @@ def test_task_wakes_its_service_only_on_relevant_changes() -> None:
         "standby",
         "app rollbacks",
         "update",
+        "image first",
         "start",
         "rebalance",
         "reaper",
