@@ -86,6 +86,18 @@ class Backend:
             return False
         return True
 
+    async def read_status(self, call: Call) -> Operations:
+        """Like `read`, but the answer to a write that is stored needs no quorum."""
+        try:
+            await self.read(call)
+        except Unavailable as error:
+            if call.request.method == "GET":
+                raise
+            if not self.operations.writer.are_writes_visible:
+                reason = "the change is stored, but this manager cannot show it yet"
+                raise Unavailable(reason, retry_after=error.retry_after) from error
+        return self.operations
+
     async def read(self, call: Call) -> Operations:
         """Return the cluster operations once state is current, unless the read is local."""
         if call.request.headers.get(LOCAL_READ, "").lower() != "local":

@@ -47,7 +47,7 @@ class BackupHandlers:
 
     @handles(shoal_routes.BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
-        await self._backend.read(call)
+        await self._backend.read_status(call)
         return call.json(backup_status(self._memory, self._now()))
 
     @handles(shoal_routes.BACKUP_CREATE)

@@ -26,7 +26,7 @@ class IngressHandlers:
 
     @handles(shoal_routes.INGRESS_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
-        view = (await self._backend.read(call)).memory
+        view = (await self._backend.read_status(call)).memory
         status = visible_ingress(view, ingress_status(view))
         return call.json(replace(status, advice=advice_for_new_domain(status)))
 

@@ -54,7 +54,7 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUPS_STATUS, shoal_routes.APP_BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
-        await self._backend.read(call)
+        await self._backend.read_status(call)
         view, now, app = self._memory, self._now(), call.parts.get("app", "")
         definitions = definition_statuses(view, now, app) if self._stores_definitions() else ()
         return call.json(replace(backup_status(view, now, app), definitions=tuple(definitions)))

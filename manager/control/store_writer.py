@@ -86,6 +86,12 @@ class StoreWriter:
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))
         self._quota = StoreQuota(store, memory)
+        self._written = 0
+
+    @property
+    def are_writes_visible(self) -> bool:
+        """Whether memory shows all that this writer has stored."""
+        return self._memory.revision >= self._written
 
     async def write(self, decide: Decide[T], size: int = 0) -> T:
         """Commit the changes from `decide` and return its result. Its errors propagate.
@@ -156,6 +162,7 @@ class StoreWriter:
 
     async def _wait_for_memory(self, revision: int) -> None:
         """Wait until memory shows the write; after a timeout, later reads wait for it."""
+        self._written = max(self._written, revision)
         if self._memory.revision >= revision:
             return
         try:

@@ -2,6 +2,7 @@
 
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import read_progress
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.probes import Probe
 from shoal.model.api.shoal_routes import (
@@ -42,3 +43,13 @@ class RemoteCluster:
 
     async def certificates(self) -> list[CertificateStatus]:
         return await self._client.get(CERTIFICATE_LIST.path(), list[CertificateStatus])
+
+
+class PatientCluster(RemoteCluster):
+    """Waits through outages, for a command that has stored a change of the ingress."""
+
+    async def ingress(self) -> IngressStatus:
+        return await read_progress(super().ingress, "shoal ingress status")
+
+    async def certificates(self) -> list[CertificateStatus]:
+        return await read_progress(super().certificates, "shoal ingress status")

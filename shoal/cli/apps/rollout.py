@@ -17,6 +17,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.verification import needs_check, verify
 from shoal.model.api.apps import (
@@ -143,13 +144,15 @@ class RolloutClient:
         self, step: Callable[[], Awaitable[Verdict]], display: Display
     ) -> Verdict:
         """Retry a step while the manager restarts or the cluster elects a leader."""
-        self._give_up_at, last_reason = math.inf, ""
+        self._give_up_at, last_reason, pace = math.inf, "", Pace()
         while True:
             try:
                 with first_error():
                     return await step()
             except Unavailable as error:
                 self.has_begun = True
+                if self._give_up_at == math.inf:  # a new outage
+                    pace = Pace()
                 self._give_up_at = min(self._give_up_at, monotonic() + _RECONNECT_SECONDS)
                 if monotonic() > self._give_up_at:
                     raise
@@ -159,7 +162,7 @@ class RolloutClient:
             except asyncio.CancelledError:
                 self.has_begun = self.has_begun or not self._is_asking
                 raise
-            await asyncio.sleep(1)
+            await pace.pause()
 
     async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         while True:

@@ -2,11 +2,11 @@
 
 from functools import partial
 
-from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client
 from shoal.cli.client.host_info import HostInfo, host_info
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
 from shoal.cli.client.selection import readable_clusters
+from shoal.cli.client.waiting import patiently
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import INGRESS_STATUS, TOKEN_LIST
 from shoal.model.api.tokens import TokenStatus

@@ -19,6 +19,8 @@ from shoal.cli.backup.restore_progress import (
 )
 from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.waiting import Reminder
+from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.app_recovery import RecoveryDeploy, RecoveryPlan, RecoveryRequest
 from shoal.model.api.apps import Verdict
@@ -103,9 +105,10 @@ async def _roll_out(rollout: RolloutClient) -> Verdict:
 
 async def _finished(client: Client, status: RestoreStatus) -> RestoreStatus:
     """Wait for the volumes that needed their services, and print the warnings about them."""
-    shown = len(status.steps)
+    shown, pace, reminder = len(status.steps), Pace(), Reminder()
     while status.state is not RestoreState.DONE:
-        status = await next_status(client, status)
+        reminder.say_if_due(f"Still restoring {status.app}")
+        status = await next_status(client, status, pace)
     for step in status.steps[shown:]:
         if step.startswith("Warning"):
             print(printable(step))

@@ -1,7 +1,6 @@
 """`shoal backup FILE`, and `shoal backup verify|schedule|now|status|off`."""
 
 import argparse
-import asyncio
 import difflib
 from collections.abc import AsyncIterator
 
@@ -10,6 +9,7 @@ import msgspec
 from shoal.cli.backup import files, image_status, places, schedule_change, volume_schedule
 from shoal.cli.backup.restore import describe
 from shoal.cli.backup.volume_status import (
+    STATUS_COMMAND,
     check_definitions,
     check_volumes,
     failing,
@@ -17,6 +17,8 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.waiting import Reminder, read_progress, reminding, write_rest
+from shoal.common.aio.polling import Pace
 from shoal.model.api.schedule_changes import DEFAULT_KEEP
 from shoal.model.api.shoal_routes import (
     BACKUP_CREATE,
@@ -37,7 +39,6 @@ _COMMANDS = {
     "status": "show the last backup of the cluster and of each volume; fails if overdue",
     "off": "remove the schedule; existing backups are kept",
 }
-_POLL_SECONDS = 0.2
 
 
 def with_implied_command(words: list[str]) -> list[str]:
@@ -166,16 +167,22 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     change = await schedule_change.confirmed_change(client, arguments)
     if arguments.no_volumes:
         await volume_schedule.apply(client, None)
-    status = await schedule_change.apply(client, change)
+    with reminding("Waiting for the leader to check the destination"):
+        status = await schedule_change.apply(client, change)
     if selection is not None:
-        await volume_schedule.apply(client, selection)
+        await write_rest(
+            lambda: volume_schedule.apply(client, selection),
+            "The schedule is stored, but its volumes may not be",
+        )
     return await _wait_for_backup(client, status)
 
 
 async def _select_volumes(client: Client, arguments: argparse.Namespace) -> int:
-    await volume_schedule.apply(client, await volume_schedule.selection(client, arguments))
+    selection = await volume_schedule.selection(client, arguments)
+    with reminding("Waiting for the leader to check the destination"):
+        await volume_schedule.apply(client, selection)
     volumes = await volume_schedule.finished_status(client)
-    return _print(await client.get(BACKUP_STATUS.path(), BackupStatus), volumes)
+    return _print(await _progress(client), volumes)
 
 
 async def _now(client: Client, _: argparse.Namespace) -> int:
@@ -184,13 +191,19 @@ async def _now(client: Client, _: argparse.Namespace) -> int:
     )
 
 
+async def _progress(client: Client) -> BackupStatus:
+    path = BACKUP_STATUS.path()
+    return await read_progress(lambda: client.get(path, BackupStatus), STATUS_COMMAND)
+
+
 async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
-    status = before
+    status, pace, reminder = before, Pace(), Reminder()
     while status.is_due and status.due_at == before.due_at and not status.error:
         if status.overdue and not before.overdue:
             break
-        await asyncio.sleep(_POLL_SECONDS)
-        status = await client.get(BACKUP_STATUS.path(), BackupStatus)
+        reminder.say_if_due("Backing up the cluster; this goes on if you press Ctrl-C")
+        await pace.pause()
+        status = await _progress(client)
     return _print(status, await volume_schedule.finished_status(client))
 
 

@@ -10,6 +10,8 @@ from msgspec import Struct
 from shoal.cli.apps.exec import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
+from shoal.cli.client.waiting import read_progress
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import (
     HOLD_CREATE,
@@ -42,7 +44,7 @@ ON_A_MANAGER = (
     "run this on any manager, or here with an admin's credentials: -H ssh://USER@MANAGER, or"
     " --context with a certificate from `shoal access add NAME --role admin`"
 )
-_POLL_SECONDS = 0.25
+_RENEW_SECONDS = 2.0
 _PATIENCE_SECONDS = 300
 """Timeout for tasks that make no progress; also added to their stop timeout."""
 
@@ -128,9 +130,11 @@ class HostVolume(Struct, frozen=True):
     async def wait_for_services(self) -> None:
         """Wait for the volume's services. Pulls and health checks have their own timeouts."""
         said = set[str]()
-        begun = monotonic()
+        begun, pace = monotonic(), Pace()
         while self.node:
-            places = await places_of(self.client, self.name)
+            places = await read_progress(
+                lambda: places_of(self.client, self.name), "shoal status"
+            )
             here = [place for place in places if place.node_id == self.node]
             waiting = [why for place in here for why in place.waiting]
             if not waiting:
@@ -142,7 +146,7 @@ class HostVolume(Struct, frozen=True):
             if monotonic() > begun + 5 and waiting[0] not in said:
                 print(f"Waiting for {waiting[0]}", file=sys.stderr)
                 said.add(waiting[0])
-            await asyncio.sleep(_POLL_SECONDS)
+            await pace.pause()
 
 
 async def is_manager(client: Client) -> bool:
@@ -245,6 +249,7 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
 
 async def _renew(client: Client, hold: HoldStatus, stopped: asyncio.Event) -> None:
     begun = renewed = monotonic()
+    pace = Pace(longest=_RENEW_SECONDS)
     while True:
         try:
             if (await client.call("POST", HOLD_RENEW.path(id=hold.id), HoldStatus)).stopped:
@@ -255,4 +260,5 @@ async def _renew(client: Client, hold: HoldStatus, stopped: asyncio.Event) -> No
                 raise
         if not stopped.is_set() and monotonic() - begun > hold.stop_seconds + _PATIENCE_SECONDS:
             raise Unavailable("the volume's tasks did not stop, or the leader is not upgraded")
-        await asyncio.sleep(2 if stopped.is_set() else _POLL_SECONDS)
+        # During the copy, slow answers must not delay a renewal: the hold would end.
+        await (asyncio.sleep(_RENEW_SECONDS) if stopped.is_set() else pace.pause())

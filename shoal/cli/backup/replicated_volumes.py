@@ -1,7 +1,6 @@
 """`shoal volume replicate|promote`, and what `move` and `rm` do with a replicated volume."""
 
 import argparse
-import asyncio
 import re
 import sys
 from collections.abc import Sequence
@@ -15,11 +14,12 @@ from shoal.cli.backup.host_volume import (
     is_manager,
     places_of,
 )
-from shoal.cli.backup.volume_status import POLL_SECONDS, patiently
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.client.waiting import read_progress
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
@@ -111,7 +111,7 @@ async def _replicate(client: Client, arguments: argparse.Namespace) -> int:
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
     _print_effects(plan)
     change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
-    statuses = {status.name: status for status in await patiently(lambda: _statuses(client))}
+    statuses = {status.name: status for status in await _progress(client)}
     for name in change.volumes:
         status = statuses.get(name)
         if (status is None) is not request.off:
@@ -181,11 +181,16 @@ async def _wait_for_services(client: Client, change: VolumeChange) -> None:
                 ).wait_for_services()
 
 
+async def _progress(client: Client) -> Sequence[ReplicatedVolumeStatus]:
+    return await read_progress(lambda: _statuses(client), "shoal volume ls")
+
+
 async def _wait_for(client: Client, names: Sequence[str]) -> None:
     """Wait until the leader has carried out the requests for these volumes."""
     said, quiet_until, repeat_at = "", monotonic() + _QUIET_SECONDS, 0.0
+    pace = Pace()
     while names:
-        statuses = [s for s in await patiently(lambda: _statuses(client)) if s.name in names]
+        statuses = [s for s in await _progress(client) if s.name in names]
         if not (busy := [status for status in statuses if status.is_busy]):
             _check_failures(statuses)
             return
@@ -200,7 +205,7 @@ async def _wait_for(client: Client, names: Sequence[str]) -> None:
                 )
             print(printable(line), file=sys.stderr)
             said, repeat_at = line, monotonic() + _REPEAT_SECONDS
-        await asyncio.sleep(POLL_SECONDS)
+        await pace.pause()
 
 
 def _check_failures(statuses: Sequence[ReplicatedVolumeStatus]) -> None:

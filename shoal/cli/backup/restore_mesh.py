@@ -4,7 +4,6 @@ No node knows the machine's key, and no manager is left to announce it. So the n
 ssh, and the restore can then ask them what they run.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from typing import NamedTuple
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.remote_host import open_hosts
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
@@ -31,7 +31,6 @@ from shoal.model.validate.mesh import check_routes
 
 HANDSHAKE_SECONDS = 30.0
 _NOTICE_SECONDS = 15.0  # agents notice a lost manager after two heartbeats
-_POLL_SECONDS = 0.25
 
 
 class _Session(Struct):
@@ -113,7 +112,7 @@ async def _running_node(client: Client, backup: MeshTopology) -> _Node:
 
 async def _check_managers_are_lost(nodes: Sequence[Client]) -> None:
     """A working manager would take the new key off its nodes, and two clusters would result."""
-    deadline = monotonic() + _NOTICE_SECONDS
+    deadline, pace = monotonic() + _NOTICE_SECONDS, Pace()
     for node in nodes:
         while manager := (await node.get(shoal_routes.HOST_STATE.path(), _Session)).manager:
             if monotonic() > deadline:
@@ -121,7 +120,7 @@ async def _check_managers_are_lost(nodes: Sequence[Client]) -> None:
                     f"{node.url} still has a working manager at {manager}: stop the managers"
                     " first, or run `shoal restore --force` on one of them"
                 )
-            await asyncio.sleep(1)
+            await pace.pause()
 
 
 def _check_no_worker_is_left_out(backup: MeshTopology) -> None:
@@ -162,7 +161,7 @@ async def _apply(client: Client, membership: MeshMembership) -> None:
 
 
 async def _wait_for_paths(client: Client, own: MeshPeer, nodes: Sequence[_Node]) -> None:
-    deadline = monotonic() + HANDSHAKE_SECONDS
+    deadline, pace = monotonic() + HANDSHAKE_SECONDS, Pace()
     while True:
         mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         reached = {path.peer for path in mesh.paths if path.kind != "none"}
@@ -175,7 +174,7 @@ async def _wait_for_paths(client: Client, own: MeshPeer, nodes: Sequence[_Node])
                 f" {HANDSHAKE_SECONDS:g} s: open port {own.port}/udp on {own.name}, and give"
                 " its public IP address with --advertise-addr if it is behind NAT"
             )
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()
 
 
 async def _undo(client: Client, nodes: Sequence[_Node]) -> list[str]:

@@ -6,9 +6,10 @@ import sys
 from collections.abc import Sequence
 from datetime import datetime
 
-from shoal.cli.backup.volume_status import POLL_SECONDS, patiently
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import Reminder, read_progress
 from shoal.cli.confirmation import confirm, has_terminal
+from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
 from shoal.model.api.volume_backups import (
@@ -46,16 +47,18 @@ async def follow_restore(
     client: Client, status: RestoreStatus, *, will_deploy: bool = False
 ) -> RestoreStatus:
     """Print the steps while the restore is running; raise if it fails."""
-    shown = 0
+    shown, pace, reminder = 0, Pace(), Reminder()
     try:
         while True:
             for step in status.steps[shown:]:
                 if not (will_deploy and step.startswith(WAITING_STEP)):
                     print(printable(step), flush=True)
+                reminder = Reminder()
             shown = len(status.steps)
             if status.state is not RestoreState.RUNNING:
                 return status
-            status = await next_status(client, status)
+            reminder.say_if_due(f"Still restoring {status.app}")
+            status = await next_status(client, status, pace)
     except asyncio.CancelledError:
         cancel = app_command("restore", status.app, ("--cancel",))
         rest = ", but deploys nothing: run the command again afterwards" if will_deploy else ""
@@ -63,10 +66,10 @@ async def follow_restore(
         raise
 
 
-async def next_status(client: Client, before: RestoreStatus) -> RestoreStatus:
-    await asyncio.sleep(POLL_SECONDS)
+async def next_status(client: Client, before: RestoreStatus, pace: Pace) -> RestoreStatus:
+    await pace.pause()
     path = APP_RESTORE_STATUS.path(app=before.app)
-    status = await patiently(lambda: client.get(path, RestoreStatus))
+    status = await read_progress(lambda: client.get(path, RestoreStatus), "shoal status")
     if status.id != before.id:
         raise Conflict(f"this restore has ended, and another one of {status.app} has begun")
     if status.state is RestoreState.FAILED:

@@ -1,15 +1,15 @@
 """`shoal app test-restore`."""
 
 import argparse
-import asyncio
 import sys
 
 from shoal.cli.backup.app_backups import add_parser, add_volume_argument, named_app
-from shoal.cli.backup.volume_status import POLL_SECONDS, duration_text, patiently
+from shoal.cli.backup.volume_status import STATUS_COMMAND, duration_text
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
+from shoal.cli.client.waiting import Reminder, read_progress
 from shoal.cli.subcommands import Subcommands
-from shoal.common.clock import monotonic
+from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_BACKUP_STATUS, APP_RESTORE_TEST
 from shoal.model.api.volume_backups import (
@@ -23,8 +23,6 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import counted, first_names
-
-_QUIET_SECONDS = 20.0
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -61,17 +59,16 @@ async def _wait(client: Client, app: str, request: RestoreTestRequest) -> list[V
         named = (is_same_volume(text, app, volume.volume) for text in request.volumes)
         return volume.state is not BackupState.EXCLUDED and (not request.volumes or any(named))
 
-    path, tell_at = APP_BACKUP_STATUS.path(app=app), monotonic() + _QUIET_SECONDS
+    path, pace, reminder = APP_BACKUP_STATUS.path(app=app), Pace(), Reminder()
     while True:
-        status = await patiently(lambda: client.get(path, VolumeBackupStatus))
+        status = await read_progress(
+            lambda: client.get(path, VolumeBackupStatus), STATUS_COMMAND
+        )
         volumes = list(filter(matters, status.volumes))
         if not (busy := sorted({v.volume for v in volumes if _of(v).is_requested})):
             return volumes
-        if monotonic() > tell_at:
-            names = first_names(busy, 5)
-            print(f"Testing {names}; this goes on if you press Ctrl-C", file=sys.stderr)
-            tell_at = float("inf")
-        await asyncio.sleep(POLL_SECONDS)
+        reminder.say_if_due(f"Testing {first_names(busy, 5)}; this goes on if you press Ctrl-C")
+        await pace.pause()
 
 
 def _of(volume: VolumeBackup) -> RestoreTest:

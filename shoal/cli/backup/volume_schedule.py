@@ -7,8 +7,13 @@ import sys
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import app_name
-from shoal.cli.backup.volume_status import needing_volume_backups, wait_for_backups
+from shoal.cli.backup.volume_status import (
+    STATUS_COMMAND,
+    needing_volume_backups,
+    wait_for_backups,
+)
 from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.waiting import read_progress
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.shoal_routes import (
     VOLUME_BACKUPS_OFF,
@@ -120,6 +125,7 @@ async def cluster_status(client: Client) -> VolumeBackupStatus | None:
 
 
 async def finished_status(client: Client) -> VolumeBackupStatus | None:
-    if (status := await cluster_status(client)) is None or status.selection is None:
+    status = await read_progress(lambda: cluster_status(client), STATUS_COMMAND)
+    if status is None or status.selection is None:
         return status
     return await wait_for_backups(client, VOLUME_BACKUPS_STATUS.path())

@@ -1,15 +1,14 @@
 """Waits for the backups of volumes, and prints their status."""
 
-import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from typing import TypeVar
 
 from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.waiting import Reminder, read_progress
 from shoal.cli.tables import print_table
-from shoal.common.clock import monotonic
+from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.volume_backups import (
     BackupState,
@@ -18,15 +17,11 @@ from shoal.model.api.volume_backups import (
     VolumeBackupStatus,
     pause_commands,
 )
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.units import format_size, go_duration
 from shoal.model.formats.wording import ago, first_names
 
-T = TypeVar("T")
-
-POLL_SECONDS = 0.5
-_PATIENCE_SECONDS = 60.0
-_QUIET_SECONDS = 20.0
+STATUS_COMMAND = "shoal backup status"
 _FAILING = (BackupState.FAILED, BackupState.OVERDUE, BackupState.DAMAGED, BackupState.PAUSED)
 
 
@@ -40,26 +35,16 @@ def needing_volume_backups(client: Client) -> Iterator[None]:
         ) from error
 
 
-async def patiently(request: Callable[[], Awaitable[T]]) -> T:
-    """Repeat a read while the managers elect a leader or restart."""
-    deadline = monotonic() + _PATIENCE_SECONDS
-    while True:
-        try:
-            return await request()
-        except Unavailable:
-            if monotonic() > deadline:
-                raise
-        await asyncio.sleep(POLL_SECONDS)
-
-
 async def wait_for_backups(
     client: Client, path: str, matters: Callable[[VolumeBackup], bool] = lambda _: True
 ) -> VolumeBackupStatus:
     """Return the status once each volume and definition has been seen without a due backup."""
     done: set[tuple[str, str, str]] = set()
-    tell_at = monotonic() + _QUIET_SECONDS
+    pace, reminder = Pace(), Reminder()
     while True:
-        status = await patiently(lambda: client.get(path, VolumeBackupStatus))
+        status = await read_progress(
+            lambda: client.get(path, VolumeBackupStatus), STATUS_COMMAND
+        )
         volumes = {(v.app, v.volume, v.node): v for v in status.volumes if matters(v)}
         done |= {key for key, volume in volumes.items() if not volume.is_busy}
         apps = {
@@ -68,11 +53,10 @@ async def wait_for_backups(
         done |= {key for key, definition in apps.items() if not definition.is_busy}
         if not (busy := sorted({key[1] for key in {*volumes, *apps} - done})):
             return status
-        if monotonic() > tell_at:
-            names = first_names(busy, 5)
-            print(f"Backing up {names}; this goes on if you press Ctrl-C", file=sys.stderr)
-            tell_at = float("inf")
-        await asyncio.sleep(POLL_SECONDS)
+        reminder.say_if_due(
+            f"Backing up {first_names(busy, 5)}; this goes on if you press Ctrl-C"
+        )
+        await pace.pause()
 
 
 def print_status(status: VolumeBackupStatus) -> None:

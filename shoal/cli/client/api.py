@@ -12,12 +12,13 @@ from typing import TypeVar
 import msgspec
 from msgspec.structs import replace
 
+from shoal.cli.client.waiting import reminding
 from shoal.common.engine_http.client import Response, Streams
 from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Request, build_target
 from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.engine_http.unix_client import UnixClient
-from shoal.model.errors import Internal, InvalidArgument, NotFound
+from shoal.model.errors import Internal, InvalidArgument, NotFound, Unavailable
 
 T = TypeVar("T")
 Query = Mapping[str, str] | Sequence[tuple[str, str]]
@@ -47,7 +48,8 @@ class Client:
         await self._client.aclose()
 
     async def get(self, path: str, kind: type[T], *, query: Query | None = None) -> T:
-        return await self.call("GET", path, kind, query=query)
+        with reminding(f"Waiting for {self.url} to respond"):
+            return await self.call("GET", path, kind, query=query)
 
     async def call(
         self,
@@ -134,4 +136,8 @@ async def _check_status(response: Response) -> None:
         if message == _UNKNOWN_ROUTE:
             advice = "this command needs a newer Shoal on the cluster: upgrade it"
             raise UnknownRoute(f"{advice} ({message})")
-        raise error_from_status(response.status, message)
+        error = error_from_status(response.status, message)
+        seconds = response.headers.get("retry-after", "")
+        if isinstance(error, Unavailable) and seconds.isdecimal():
+            error.retry_after = float(seconds)
+        raise error

@@ -23,6 +23,7 @@ from shoal.cli.cluster.installation import install_hosts
 from shoal.cli.cluster.nodes import inspect_node, list_nodes, wait_for_role, wait_while
 from shoal.cli.cluster.progress import HostProgress, open_progress
 from shoal.cli.doctor.self_test import run_self_test
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
@@ -32,7 +33,6 @@ from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 
 _START_SECONDS = 120
 _ADMISSION_SECONDS = 30
-_POLL_SECONDS = 0.5
 # The agent gives its socket to the group only when it starts.
 _GRANT = """set -e
 getent group shoal >/dev/null || groupadd --system shoal
@@ -245,7 +245,7 @@ class Enrollment:
 
 async def _is_copy(cluster: Client, recruit: Recruit) -> bool:
     """Whether a host with a node's identity is refused. One that has just booted may be yet."""
-    deadline = monotonic() + _ADMISSION_SECONDS
+    deadline, pace = monotonic() + _ADMISSION_SECONDS, Pace()
     while True:
         state = await swarm_state(recruit.client)
         if state.error.startswith(IS_COPY):
@@ -255,7 +255,7 @@ async def _is_copy(cluster: Client, recruit: Recruit) -> bool:
             return False
         if monotonic() > deadline:
             break
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()
     if node.is_ready:
         reports = f", and reports: {state.error}" if state.error else ""
         raise FailedPrecondition(

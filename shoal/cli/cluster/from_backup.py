@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from shoal.cli.backup import files, places
 from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.snapshot_facts import SnapshotFacts, facts_of
-from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.waiting import patiently
 from shoal.cli.cluster.checks import Objection
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.common.backup import s3

@@ -1,11 +1,11 @@
 """Reads a cluster's nodes, changes their roles, and waits for the effect."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
@@ -17,7 +17,6 @@ from shoal.model.plugins import short_name
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform
 
-_POLL_SECONDS = 0.25
 _SETTLE_SECONDS = 180
 
 
@@ -151,7 +150,7 @@ async def wait_while(
     obstacle: Callable[[], Awaitable[str]], seconds: float, remedy: str
 ) -> None:
     """Poll until `obstacle` returns nothing. Managers may be unavailable meanwhile."""
-    deadline = monotonic() + seconds
+    deadline, pace = monotonic() + seconds, Pace()
     while True:
         try:
             reason = await obstacle()
@@ -161,4 +160,4 @@ async def wait_while(
             return
         if monotonic() > deadline:
             raise Unavailable(f"after {seconds:g} s, {reason}.\n  {remedy}")
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()

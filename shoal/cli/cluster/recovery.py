@@ -11,11 +11,12 @@ from contextlib import suppress
 from shoal.cli.apps.display import Display
 from shoal.cli.backup.after_restore import about_dns, about_tokens
 from shoal.cli.backup.replicated_volumes import carry_out
-from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import OUTAGE_SECONDS, patiently
 from shoal.cli.cluster.from_backup import read_status
 from shoal.cli.cluster.take_over import describe_paused, take_over
 from shoal.cli.confirmation import confirm, has_terminal
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
@@ -37,7 +38,6 @@ from shoal.model.recreation import (
 )
 from shoal.model.take_over import TAKE_OVER_COMMAND
 
-_POLL_SECONDS = 0.25
 _APPS_AT_ONCE = 4
 _HEAD_START_SECONDS = 5.0
 """How long services with volumes start alone. They may need the app's others to get ready."""
@@ -68,6 +68,7 @@ class Recovery:
         with_data, waiting = status.awaited_data, {*status.awaited_images, *status.awaited_data}
         self._held = set(waiting)
         await self._start()
+        pace = Pace()
         async with asyncio.TaskGroup() as group:
             while waiting:  # the leader fetches the images by itself, and reports a failure
                 for app in sorted(waiting):
@@ -77,7 +78,7 @@ class Recovery:
                     waiting.remove(app)
                     work = self._restore(app) if app in with_data else self._start(app)
                     group.create_task(work, name=app)
-                await asyncio.sleep(_POLL_SECONDS)
+                await pace.pause()
                 status = await self._status()
         for volume in (await self._status()).to_replicate:
             await self._replicate(volume)
@@ -93,7 +94,9 @@ class Recovery:
         await patiently(lambda: self._client.send("POST", path, body=body))
 
     async def _status(self) -> RecreationStatus:
-        if (status := await patiently(lambda: read_status(self._client))) is None:
+        if (
+            status := await patiently(lambda: read_status(self._client), OUTAGE_SECONDS)
+        ) is None:
             raise Internal(f"{self._client.url} does not know the backup that it was made from")
         return status
 
@@ -121,7 +124,7 @@ class Recovery:
         await self._start(app)
 
     async def _follow(self, status: RestoreStatus) -> None:
-        app, swapped_at = status.app, monotonic()
+        app, swapped_at, pace = status.app, monotonic(), Pace()
         path = shoal_routes.APP_RESTORE_STATUS.path(app=app)
         while status.state is RestoreState.RUNNING:
             self._show(app, "Restoring", status.steps[-1] if status.steps else "its volumes")
@@ -129,8 +132,10 @@ class Recovery:
                 swapped_at = monotonic()
             elif app in self._held and monotonic() - swapped_at > _HEAD_START_SECONDS:
                 await self._start(app)
-            await asyncio.sleep(_POLL_SECONDS)
-            status = await patiently(lambda: self._client.get(path, RestoreStatus))
+            await pace.pause()
+            status = await patiently(
+                lambda: self._client.get(path, RestoreStatus), OUTAGE_SECONDS
+            )
         self._remarks += (step for step in status.steps if step.startswith("Warning: "))
         if status.state is RestoreState.FAILED:
             raise FailedPrecondition(status.error)
@@ -145,7 +150,7 @@ class Recovery:
             self._remarks.append(f"Volume {volume} could not be replicated: {error}")
 
     async def _wait_for_services(self) -> RecreationStatus:
-        were_ready: set[str] = set()
+        were_ready, pace = set[str](), Pace()
         progress_at = late_at = monotonic()
         while True:
             status, now = await self._status(), monotonic()
@@ -166,7 +171,7 @@ class Recovery:
                     self._show(app, "Error" if is_over else "Starting", own, failed=is_over)
             if is_over:
                 return status
-            await asyncio.sleep(_POLL_SECONDS)
+            await pace.pause()
 
     async def conclude(self, status: RecreationStatus, *, takes_over: bool) -> int:
         """Print what runs and what is left to do, offer the take-over; return the exit code."""
@@ -219,11 +224,12 @@ class Recovery:
 
     async def _ingress(self) -> IngressStatus:
         path, deadline = shoal_routes.INGRESS_STATUS.path(), monotonic() + _ADDRESS_SECONDS
+        pace = Pace()
         while True:
             ingress = await patiently(lambda: self._client.get(path, IngressStatus))
             if not any(host.is_checking for host in ingress.hosts) or monotonic() > deadline:
                 return ingress
-            await asyncio.sleep(_POLL_SECONDS)
+            await pace.pause()
 
     async def _offer_take_over(self, *, is_complete: bool, takes_over: bool) -> None:
         if not (paused := await patiently(lambda: describe_paused(self._client))):

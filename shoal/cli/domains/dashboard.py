@@ -1,7 +1,7 @@
 """`shoal dashboard --domain`: serves the dashboard on a domain of its own."""
 
 from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.remote_cluster import RemoteCluster
+from shoal.cli.apps.remote_cluster import PatientCluster
 from shoal.cli.client.api import Client
 from shoal.common.deploy_checks.https import await_certificates
 from shoal.common.deploy_checks.ingress_switch import await_traefik
@@ -13,7 +13,7 @@ async def set_domain(client: Client, domain: str, email: str) -> None:
     """Set the domain, and wait for the ingress and the certificate."""
     request = DashboardDomainRequest(domain=domain, email=email)
     found = await client.call("PUT", DASHBOARD_DOMAIN_SET.path(), DomainList, body=request)
-    (row,), cluster = found.domains, RemoteCluster(client)
+    (row,), cluster = found.domains, PatientCluster(client)
     with open_display(f"Serving the dashboard at {row.url}", "auto") as display:
         if row.dns.state is not DnsState.OK:
             display.note(row.dns.message)

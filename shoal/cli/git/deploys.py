@@ -14,6 +14,7 @@ from shoal.cli.client.command import first_error
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import confirm_warnings
 from shoal.cli.git.listing import commit_text, poll_error
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
@@ -28,7 +29,6 @@ from shoal.model.api.git_sources import (
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 
 _RECONNECT_SECONDS = 60
-_RETRY_SECONDS = 1
 
 
 async def logs(client: Client, arguments: argparse.Namespace) -> int:
@@ -130,6 +130,7 @@ class _Log:
 
     async def follow(self) -> BranchStatus:
         """Read to the deploy's end, also while a manager restarts or a leader is elected."""
+        pace = Pace()
         while True:
             try:
                 with first_error():
@@ -137,10 +138,11 @@ class _Log:
             except Unavailable as error:
                 if self._give_up_at == math.inf:
                     say(f"Retrying: {error}")
+                    pace = Pace()
                     self._give_up_at = monotonic() + _RECONNECT_SECONDS
                 elif monotonic() > self._give_up_at:
                     raise
-            await asyncio.sleep(_RETRY_SECONDS)
+            await pace.pause()
 
     async def read(self, *, follow: bool) -> BranchStatus:
         query = {"branch": self._branch, "follow": str(int(follow))}

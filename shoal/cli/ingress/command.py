@@ -4,9 +4,10 @@ import argparse
 
 import msgspec
 
-from shoal.cli.apps.remote_cluster import RemoteCluster
+from shoal.cli.apps.remote_cluster import PatientCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.waiting import reminding, write_rest
 from shoal.cli.ingress import floating_ip
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
 from shoal.cli.ingress.proxies import add_proxy_arguments, print_proxies, with_proxies
@@ -90,13 +91,17 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     )
     if address == "":
         await floating_ip.set_floating_ip(client, "")
-    cluster = RemoteCluster(client)
+    cluster = PatientCluster(client)
     spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
-    status = await switch_on(cluster, spec)
+    with reminding("Waiting for Traefik to start"):
+        status = await switch_on(cluster, spec)
     if address:
-        await floating_ip.set_floating_ip(client, address)
+        await write_rest(
+            lambda: floating_ip.set_floating_ip(client, address),
+            "The ingress is on, but the floating IP may not be set",
+        )
     is_new = bool(address) or not before.on
-    floating = await (floating_ip.await_holder if is_new else floating_ip.floating_status)(
+    floating = await (floating_ip.await_holder if is_new else floating_ip.floating_progress)(
         client
     )
     _print(await await_address_checks(cluster, status))

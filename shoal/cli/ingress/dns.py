@@ -1,7 +1,6 @@
 """`shoal dns [ls|connect|disconnect|add|rm|pause|resume]`."""
 
 import argparse
-import asyncio
 import shlex
 import sys
 from collections.abc import Collection
@@ -11,8 +10,10 @@ import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.waiting import Reminder, read_progress
 from shoal.cli.secret_input import read_secret
 from shoal.cli.tables import print_table
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
@@ -33,7 +34,7 @@ from shoal.model.ingress.dns_records import TTL_SECONDS
 from shoal.model.ingress.domain_label import parse_domain
 from shoal.model.public_addresses import is_private
 
-_WAIT_SECONDS, _POLL_SECONDS = 90.0, 0.3
+_WAIT_SECONDS = 90.0
 _SECONDS_PER_NAME = 4.0  # at DigitalOcean a name takes up to 9 requests, of 250 in a minute
 _MAX_KEY_BYTES = 1 << 16
 _UNSETTLED = (NameState.PENDING, NameState.REMOVING)
@@ -255,10 +256,12 @@ async def _resume(client: Client, arguments: argparse.Namespace) -> int:
 async def _settled(client: Client, names: Collection[str]) -> DnsStatus:
     """Wait until the leader has tried to write these names."""
     seconds = _WAIT_SECONDS + _SECONDS_PER_NAME * len(names)
-    deadline = monotonic() + seconds
+    deadline, pace, reminder = monotonic() + seconds, Pace(), Reminder()
     while True:
-        status = await _status(client)
+        status = await read_progress(lambda: _status(client), "shoal dns ls")
         waiting = [n.name for n in _names(status) if n.name in names and n.state in _UNSETTLED]
+        if not status.is_current:  # without a quorum, this manager may not know the names
+            waiting = list(names)
         if not waiting:
             return status
         if monotonic() > deadline:
@@ -266,7 +269,8 @@ async def _settled(client: Client, names: Collection[str]) -> DnsStatus:
                 f"the leader has not written {', '.join(waiting)} within {seconds:.0f} s,"
                 " and keeps trying: see `shoal dns ls` and `shoal status`"
             )
-        await asyncio.sleep(_POLL_SECONDS)
+        reminder.say_if_due(f"Writing {', '.join(waiting)}; this goes on if you press Ctrl-C")
+        await pace.pause()
 
 
 async def _report(client: Client, names: Collection[str]) -> int:

@@ -1,9 +1,9 @@
 """The floating IP in `shoal ingress on` and `status`."""
 
-import asyncio
-
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import read_progress
 from shoal.cli.tables import print_table
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import FLOATING_IP_REMOVE, FLOATING_IP_SET, FLOATING_IP_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
@@ -17,7 +17,7 @@ from shoal.model.ingress.floating_ip import (
 )
 from shoal.model.take_over import TAKE_OVER_COMMAND
 
-_POLL_SECONDS, _WAIT_SECONDS, _STANDBY_SECONDS = 0.3, 60.0, 10.0
+_WAIT_SECONDS, _STANDBY_SECONDS = 60.0, 10.0
 
 
 async def floating_status(client: Client) -> FloatingIPStatus:
@@ -25,6 +25,11 @@ async def floating_status(client: Client) -> FloatingIPStatus:
         return await client.get(FLOATING_IP_STATUS.path(), FloatingIPStatus)
     except NotFound:  # a manager before 0.4
         return FloatingIPStatus()
+
+
+async def floating_progress(client: Client) -> FloatingIPStatus:
+    """Return the status after a change that is stored."""
+    return await read_progress(lambda: floating_status(client), "shoal ingress status")
 
 
 async def address_to_set(client: Client, given: str | None, node_label: str) -> str | None:
@@ -70,15 +75,15 @@ async def set_floating_ip(client: Client, address: str) -> None:
 
 async def await_holder(client: Client) -> FloatingIPStatus:
     """Wait until one node holds the floating IP, if there is one, and the others stand by."""
-    started = monotonic()
-    while (status := await floating_status(client)).is_active:
+    started, pace = monotonic(), Pace()
+    while (status := await floating_progress(client)).is_active:
         waited = monotonic() - started
         is_starting = any(node.is_starting for node in status.nodes)
         if len(status.holders) == 1 and (not is_starting or waited >= _STANDBY_SECONDS):
             break
         if waited >= _WAIT_SECONDS:
             raise FailedPrecondition(_failure(status))
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()
     return status
 
 

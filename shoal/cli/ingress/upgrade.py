@@ -3,7 +3,7 @@
 import argparse
 from typing import Any
 
-from shoal.cli.apps.remote_cluster import RemoteCluster
+from shoal.cli.apps.remote_cluster import PatientCluster, RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.model.api.docker_routes import SERVICE_INSPECT, SERVICE_UPDATE
@@ -13,8 +13,7 @@ from shoal.model.ingress.traefik_source import AUTO, IMAGE, PROXY_SERVICE
 
 
 async def upgrade_traefik(client: Client, _: argparse.Namespace) -> int:
-    cluster = RemoteCluster(client)
-    before = await cluster.ingress()
+    before, cluster = await RemoteCluster(client).ingress(), PatientCluster(client)
     if not before.on:
         print("The ingress is off, so there is no Traefik to upgrade.")
         return 0

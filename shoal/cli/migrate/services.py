@@ -1,6 +1,5 @@
 """Updates Swarm services and waits for tasks in either cluster."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import Any
@@ -9,6 +8,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.migrate.groups import Member
 from shoal.cli.migrate.inventory import Node, Service, Task, read, read_tasks
 from shoal.cli.migrate.progress import Phase, RawSpec, config_of, labels_of, started, stopped
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, longest_stop_time, mode_of
@@ -16,13 +16,13 @@ from shoal.model.errors import ClusterError, NotFound, Unavailable
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 
 _LIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
-_POLL_SECONDS = 0.3
 _QUIET_SECONDS = 10
 _STEADY_SECONDS = 2
 """How long a task must run to count as started; a misconfigured one also runs briefly."""
 
 
 async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]) -> None:
+    pace = Pace()
     while True:
         now = await swarm.get(path, dict[str, Any])
         query = {"version": str(now["Version"]["Index"])}
@@ -31,7 +31,7 @@ async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]
         except ClusterError as error:
             if "out of sequence" not in str(error):  # Swarm also updates its services
                 raise
-            await asyncio.sleep(_POLL_SECONDS)
+            await pace.pause()
         else:
             return
 
@@ -70,7 +70,7 @@ async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> No
 
 async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
     """Poll `missing`, which describes what is awaited, until it returns ""."""
-    begun, said = monotonic(), {""}
+    begun, said, pace = monotonic(), {""}, Pace()
     while True:
         try:
             what = await missing()
@@ -83,7 +83,7 @@ async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
         if monotonic() - begun > _QUIET_SECONDS and what not in said:
             print(f"Waiting for {printable(what)}", flush=True)
             said.add(what)
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()
 
 
 async def wait_until_running(client: Client, members: Sequence[Member], seconds: float) -> None:

@@ -1,7 +1,6 @@
 """`shoal node add`: installs the cluster's Shoal on hosts over ssh, and joins them."""
 
 import argparse
-import asyncio
 import sys
 from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress
@@ -26,6 +25,7 @@ from shoal.cli.node.replacement import (
     take_places,
 )
 from shoal.cli.subcommands import Subcommands
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import SystemClock, monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshStatus
@@ -34,7 +34,7 @@ from shoal.model.errors import InvalidArgument, Unavailable
 from shoal.model.mesh_health.diagnosis import diagnose_mesh
 from shoal.model.mesh_health.findings import FindingKind
 
-_SETTLE_SECONDS, _POLL_SECONDS = 15.0, 1.0
+_SETTLE_SECONDS = 15.0
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -163,7 +163,7 @@ def _report(
 
 async def _warn_of_single_relays(cluster: Client, new: Set[str]) -> None:
     """New hosts find their paths one by one, so each has a single relay at first."""
-    deadline = monotonic() + _SETTLE_SECONDS
+    deadline, pace = monotonic() + _SETTLE_SECONDS, Pace()
     with suppress(Unavailable):  # the nodes were added; `shoal cluster status` has this too
         while True:
             findings = [
@@ -173,6 +173,6 @@ async def _warn_of_single_relays(cluster: Client, new: Set[str]) -> None:
             ]
             if not findings or not new or monotonic() > deadline:
                 break
-            await asyncio.sleep(_POLL_SECONDS)
+            await pace.pause()
         for finding in findings:
             print(printable(f"warning: {finding.summary}. {finding.remedy}."), file=sys.stderr)

@@ -1,6 +1,5 @@
 """Waits until the tasks of a drained node run on other nodes."""
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -8,6 +7,7 @@ from typing import NamedTuple
 
 from shoal.cli.client.api import Client
 from shoal.cli.cluster.nodes import Node, ObjectVersion, inspect_node
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes
@@ -18,7 +18,6 @@ from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.states import Availability
 
-POLL_SECONDS = 0.5
 _PENDING_SECONDS = 10.0
 """How long a task that an earlier drain has left pending may take to get a node."""
 _OF_SHOAL = (PROXY_SERVICE, FLOATING_SERVICE)
@@ -93,7 +92,7 @@ class DrainWait:
 
     async def wait(self, seconds: float) -> None:
         """Return once the tasks run elsewhere. Raise if some cannot, or after `seconds`."""
-        self._began, shown = monotonic(), set[str]()
+        self._began, shown, pace = monotonic(), set[str](), Pace()
         while True:
             try:
                 delays = await self._delays()
@@ -109,7 +108,7 @@ class DrainWait:
             if new := sorted({delay.service for delay in delays if not delay.is_stuck} - shown):
                 print(printable(f"Waiting for {', '.join(new)}."), flush=True)
                 shown.update(new)
-            await asyncio.sleep(POLL_SECONDS)
+            await pace.pause()
 
     def _failure(self, what: str, delays: Sequence[_Delay]) -> str:
         lines = sorted({printable(f"{delay.service}: {delay.reason}") for delay in delays})

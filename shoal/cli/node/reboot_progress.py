@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, nullcontext
 
 from shoal.cli.client.api import Client
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.reboots import RebootQueue, RebootRow, RebootStatus
@@ -14,8 +15,6 @@ from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.formats.wording import counted
 from shoal.model.reboots import ENDED_PHASES, QueueState, RebootPhase
 
-POLL_SECONDS = 0.5
-RECONNECT_SECONDS = 2.0
 SILENCE_SECONDS = 20 * 60
 """Longer than the leader waits for a node, so that its verdict comes first."""
 _ANSWER_SECONDS = 15
@@ -56,19 +55,23 @@ class RebootProgress:
         self._conclude()
 
     async def _outlast_outages(self, client: Client | None, reconnect: Connect) -> bool:
+        pace = Pace()
         while True:
             try:
                 async with nullcontext(client) if client else reconnect() as connected:
                     return await self._poll(connected)
             except (ClusterError, TimeoutError) as error:
+                if not self._is_cut_off:  # a new outage
+                    pace = Pace(longest=2.0)
                 self._note_silence(str(error) or f"no response for {_ANSWER_SECONDS} s")
             client = None
-            await asyncio.sleep(RECONNECT_SECONDS)
+            await pace.pause()
 
     async def _poll(self, client: Client) -> bool:
         """Follow the queue to its end; return False if another one has taken its place."""
+        pace = Pace(longest=1.0)  # some phases are short
         while self._queue.state == QueueState.RUNNING:
-            await asyncio.sleep(POLL_SECONDS)
+            await pace.pause()
             async with asyncio.timeout(_ANSWER_SECONDS):
                 queue = (await client.get(REBOOT_STATUS.path(), RebootStatus)).queue
             self._heard_at, self._is_cut_off = monotonic(), False

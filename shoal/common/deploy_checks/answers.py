@@ -1,8 +1,8 @@
 """Waits until a running service responds at its URLs and published ports."""
 
-import asyncio
 from collections.abc import Sequence
 
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster, Display
 from shoal.model.api.apps import Progress, ServiceStatus
@@ -19,6 +19,7 @@ async def await_answer(
 ) -> str:
     """Wait up to `seconds` for a service to respond; return the failure or ""."""
     began = last_failure = monotonic()
+    pace = Pace(longest=2.0)
     while True:
         probes = await cluster.probe(service)
         failed = failed_probes(probes)
@@ -33,7 +34,7 @@ async def await_answer(
                 kind="address", name=service.name, state="Waiting", detail=_describe(doubts)
             )
         )
-        await asyncio.sleep(min(0.2 + (monotonic() - began) / 10, 2))
+        await pace.pause()
     if failed:
         display.update(Progress(kind="address", name=service.name, state="Error", failed=True))
         return f"is running, but did not respond within {seconds:g} s: {_describe(failed)}"

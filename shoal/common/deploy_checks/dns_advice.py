@@ -1,8 +1,8 @@
 """Says which IP addresses belong in the DNS records of a domain."""
 
-import asyncio
 from collections.abc import Collection, Iterator
 
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster
 from shoal.model.formats.addresses import family_of
@@ -12,15 +12,15 @@ from shoal.model.ingress.dns_records import answering_name
 from shoal.model.ingress.floating_ip import floating_advice
 from shoal.model.public_addresses import is_private
 
-_POLL_SECONDS, _WAIT_SECONDS = 0.2, 15.0
+_WAIT_SECONDS = 15.0
 _MAX_NAMED = 10
 
 
 async def await_address_checks(cluster: Cluster, status: IngressStatus) -> IngressStatus:
     """Wait until the leader has checked the nodes' public addresses, or until a timeout."""
-    deadline = monotonic() + _WAIT_SECONDS
+    deadline, pace = monotonic() + _WAIT_SECONDS, Pace()
     while any(host.is_checking for host in status.hosts) and monotonic() < deadline:
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()
         status = await cluster.ingress()
     return status
 

@@ -1,11 +1,11 @@
 """Prepares the ingress for a deploy: turns it on for a first domain, awaits certificates."""
 
-import asyncio
 import shlex
 from collections.abc import Awaitable, Collection, Container
 
 from msgspec.structs import replace
 
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.dns_advice import advice_for_domains, await_address_checks
 from shoal.common.deploy_checks.ingress_switch import await_traefik, switch_on
@@ -98,7 +98,7 @@ async def await_certificates(
     This never fails a deploy: a certificate from the cluster's CA is served until the ACME CA
     issues one. If none is ordered, the warning is not repeated for `known` domains.
     """
-    deadline = monotonic() + (_CERTIFICATE_SECONDS if waits else 0)
+    deadline, pace = monotonic() + (_CERTIFICATE_SECONDS if waits else 0), Pace()
     while True:
         stored = await cluster.certificates()
         certificates = [certificate for certificate in stored if certificate.name in names]
@@ -108,7 +108,7 @@ async def await_certificates(
             c.state != CertificateState.PENDING for c in certificates
         ):
             break
-        await asyncio.sleep(0.5)
+        await pace.pause()
     doubtful = [
         certificate
         for certificate in certificates

@@ -1,15 +1,15 @@
 """Turns the ingress on, and waits until Traefik runs on its nodes."""
 
-import asyncio
 import shlex
 
+from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.interfaces import Cluster
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressSpec, IngressStatus
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 
-_POLL_SECONDS, _WAIT_SECONDS = 0.2, 600.0
+_WAIT_SECONDS = 600.0
 
 
 async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
@@ -19,9 +19,9 @@ async def switch_on(cluster: Cluster, spec: IngressSpec) -> IngressStatus:
 
 async def await_traefik(cluster: Cluster, status: IngressStatus) -> IngressStatus:
     """Wait until no Traefik is starting; raise FailedPrecondition if one has failed."""
-    deadline = monotonic() + _WAIT_SECONDS
+    deadline, pace = monotonic() + _WAIT_SECONDS, Pace()
     while any(host.state == "starting" for host in status.hosts) and monotonic() < deadline:
-        await asyncio.sleep(_POLL_SECONDS)
+        await pace.pause()
         status = await cluster.ingress()
     failed = [host for host in status.hosts if host.state in ("failed", "starting")]
     if not failed and any(host.state == "running" for host in status.hosts):

@@ -7,7 +7,6 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli import confirmation
-from shoal.cli.git import deploys
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskyChange
@@ -42,7 +41,7 @@ def waiting(*messages):
 
 @pytest.fixture
 def shoal(client, capsys, monkeypatch):
-    monkeypatch.setattr(deploys, "_RETRY_SECONDS", 0)
+    monkeypatch.setattr("shoal.common.aio.polling.FIRST_SECONDS", 0)
 
     async def run(line):
         arguments = parse(f"git {line}")

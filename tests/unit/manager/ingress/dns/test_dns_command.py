@@ -41,7 +41,7 @@ async def run(
     parser = argparse.ArgumentParser()
     dns.add_arguments(parser)
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"token\n")))
-    monkeypatch.setattr(dns, "_POLL_SECONDS", 0.02)
+    monkeypatch.setattr("shoal.common.aio.polling.FIRST_SECONDS", 0.01)
 
     async def run(line: str) -> str:
         arguments = parser.parse_args(shlex.split(line))

@@ -23,7 +23,7 @@ from tests.unit.shoal.cli.node.test_guards import node_command
 
 @pytest.fixture(autouse=True)
 def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(drain_wait, "POLL_SECONDS", 0.01)
+    monkeypatch.setattr("shoal.common.aio.polling.FIRST_SECONDS", 0.01)
     monkeypatch.setattr(drain_wait, "_PENDING_SECONDS", 0.05)
 
 

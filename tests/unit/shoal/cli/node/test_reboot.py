@@ -28,8 +28,7 @@ from tests.unit.shoal.cli.node.test_guards import node_command
 
 @pytest.fixture(autouse=True)
 def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reboot_progress, "POLL_SECONDS", 0.01)
-    monkeypatch.setattr(reboot_progress, "RECONNECT_SECONDS", 0.01)
+    monkeypatch.setattr("shoal.common.aio.polling.FIRST_SECONDS", 0.01)
 
 
 @asynccontextmanager
