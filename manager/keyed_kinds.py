@@ -58,6 +58,7 @@ from shoal.model.ingress.dns_records import DnsAddresses, DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
 from shoal.model.ingress.front_proxies import FrontProxies
 from shoal.model.ingress.settings import ExposedPorts, IngressSettings
+from shoal.model.leader_losses import LeaderLosses
 from shoal.model.mesh import MeshMember, MeshSettings, NodeMeshReport
 from shoal.model.node_identity import NodeHolder
 from shoal.model.objects import KeyedObject
@@ -194,6 +195,7 @@ KINDS = (
     Kind(ClusterFormat, Owner.CLUSTER, Lifetime.CUSTOM),  # format
     Kind(Alert, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
     Kind(AlertChannel, Owner.CLUSTER, Lifetime.CUSTOM),  # <name>
+    Kind(LeaderLosses, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(AlertSettings, Owner.CLUSTER, Lifetime.CUSTOM),
     Kind(AlertSilence, Owner.CLUSTER, Lifetime.CUSTOM),  # <what it matches>
     Kind(AlertTimers, Owner.CLUSTER, Lifetime.CUSTOM),  # leader

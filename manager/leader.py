@@ -8,13 +8,16 @@ connection.
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
+from typing import Protocol
 
 import structlog
 
 from manager.membership.port_probe import TIMEOUT_SECONDS, TimedProbe
 from manager.store.election import Candidate, Election, Leader
 from manager.store.kv import KV
+from manager.store.leader_lease import Circumstances
 from shoal.common.aio.background_loops import in_own_task
+from shoal.common.aio.stalls import awake_time, stalled_since
 from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 
@@ -27,6 +30,16 @@ MISSED_PROBES = 2
 MAX_ROUND_TRIP = 0.5
 """Each probe also waits for as long as the last answered one took, up to this many seconds."""
 RETRY_SECONDS = 0.1
+ALONE_LIMIT = 10.0
+"""Seconds in which a leader that was etcd's only voter must shorten its lease."""
+
+
+class Patience(Circumstances, Protocol):
+    """How long managers wait for each other. Implemented by `manager.steadiness`."""
+
+    def probe_limit(self) -> float:
+        """Return `PROBE_LIMIT`, or more after running leaders were taken for dead."""
+        ...
 
 
 class Leadership:
@@ -48,13 +61,15 @@ class Leadership:
         lead: Callable[[int, float], Awaitable[None]],
         answers: TimedProbe,
         rng: random.Random,
+        patience: Patience,
     ) -> None:
+        self._patience = patience
         self._me = me
         self._lead = lead
         self._answers = answers
         self._last_answer: float | None = None
         self._round_trip = MAX_ROUND_TRIP
-        self.election = Election(kv, me, rng)
+        self.election = Election(kv, me, rng, patience)
 
     async def run(self) -> None:
         """Stand for election, lead if elected, otherwise watch the leader; until cancelled."""
@@ -104,10 +119,11 @@ class Leadership:
         return False
 
     async def _until_lost(self, leader: Leader) -> None:
-        """Return when the leader changes, or is silent for `PROBE_LIMIT` seconds.
+        """Return when the leader changes, is silent, or hangs with the lease of the only voter.
 
         Probes must have been missed too, since this process may itself have been stalled.
         """
+        seen_at = awake_time()
         self._last_answer = answered = monotonic()
         self._round_trip = MAX_ROUND_TRIP
         missed = 0
@@ -119,7 +135,10 @@ class Leadership:
                 missed = 0
             else:
                 missed += 1
-            if missed >= MISSED_PROBES and monotonic() - answered >= PROBE_LIMIT:
+            silence = monotonic() - answered - stalled_since(answered)
+            if missed >= MISSED_PROBES and silence >= self._patience.probe_limit():
+                return
+            if leader.candidate.is_alone and awake_time() - seen_at >= ALONE_LIMIT:
                 return
             await asyncio.sleep(began + PROBE_SECONDS - monotonic())
 

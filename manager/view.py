@@ -7,6 +7,7 @@ an await.
 """
 
 from collections.abc import Iterable, Sequence
+from datetime import datetime, timedelta
 from typing import Protocol, TypeVar
 
 import msgspec
@@ -88,6 +89,13 @@ class View(Protocol):
     @property
     def revision(self) -> int:
         """The store revision that this view shows."""
+        ...
+
+    def stalled_since(self, since: datetime) -> timedelta:
+        """Return for how long this leader or its store has stalled after a time.
+
+        Add it to every deadline of a node or task: their reports could not arrive meanwhile.
+        """
         ...
 
     def cluster(self) -> Cluster | None: ...

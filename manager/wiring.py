@@ -6,6 +6,7 @@ the real one and adds the gRPC and join servers.
 
 import asyncio
 from collections.abc import Callable, Sequence
+from datetime import datetime, timedelta
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -50,6 +51,7 @@ from manager.monitoring.problem_watch import ProblemWatch
 from manager.orchestration.control_loop.loop import ControlLoop, Row
 from manager.orchestration.control_loop.statistics import LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
+from manager.steadiness import Steadiness
 from manager.store.commit import Commit
 from manager.store.election import Candidate
 from manager.store.encryption import Sealer
@@ -62,7 +64,7 @@ from manager.store.sole_writer import SoleWriter
 from manager.traffic.agent_stream import FollowTraffic
 from manager.traffic.watch import TrafficWatch
 from shoal.common.aio.background_loops import LoopSupervisor, RestartPolicy
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.identity import CurrentIdentity, IdentityStore
 from shoal.model.errors import Internal
@@ -168,7 +170,8 @@ class ManagerParts:
         self.traffic = TrafficWatch(memory, env.follow_traffic)
         self.operations.read_traffic = self.traffic.read
         self.operations.probe_service = env.probe_service
-        self.lease = lease = ManagerLease(kv, rng)
+        self.steadiness = Steadiness(kv, memory, self.commit, clock, node)
+        self.lease = lease = ManagerLease(kv, rng, self.steadiness.session_ttl)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
         self._statuses = StatusWriter(kv, memory)
         networks = NetworkAssignments()
@@ -188,7 +191,10 @@ class ManagerParts:
         """The controller of this manager's last term, for the handlers."""
         self._controllers = ControllerRunner(self, kv, memory, ids, rng)
         me = replace(me, runs_rollouts=True, runs_shutdowns=True)
-        self._leadership = Leadership(kv, me, self._lead, env.is_listening, rng)
+        self._leadership = Leadership(
+            kv, me, self._lead, env.is_listening, rng, self.steadiness
+        )
+        memory.measure_stalls = self._stalled_since
 
     @property
     def host(self) -> Host:
@@ -211,6 +217,7 @@ class ManagerParts:
             self._controllers.run(self._blueprint.controllers), name="controllers"
         )
         for name, run in (
+            ("steadiness", self.steadiness.run),
             ("manager lease", self.lease.run),
             ("sessions", self.sessions.run),
             ("statuses", self._statuses.run),
@@ -232,6 +239,12 @@ class ManagerParts:
             group.create_task(self._controllers.lead(epoch, silence), name="controllers")
             control = self.keep_running("control loop", loop.run, CONTROL_LOOP_RESTARTS)
             group.create_task(control, name="control loop")
+
+    def _stalled_since(self, since: datetime) -> timedelta:
+        if (stalls := self._leadership.election.stalls) is None:
+            return timedelta()
+        start = monotonic() - (self.clock.now() - since).total_seconds()
+        return timedelta(seconds=stalls.since(start))
 
     def decrypted_secrets(self) -> DecryptedSecrets:
         """Return what decrypts registry credentials and secrets on demand."""

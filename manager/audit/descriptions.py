@@ -49,6 +49,7 @@ from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
+from shoal.model.leader_losses import LeaderLosses
 from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import (
     Cluster,
@@ -103,7 +104,7 @@ _NOT_LOGGED = (
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
-    *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule),
+    *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
     *(GitBranch, GitLog),
 )

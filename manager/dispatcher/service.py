@@ -33,6 +33,7 @@ from manager.store.memory import Memory
 from proto import dispatcher_pb2
 from proto.convert import from_message
 from proto.dispatcher_pb2_grpc import DispatcherServicer
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.cluster.rpc import EVERY_ROLE
 from shoal.common.pki.certificates import Role
@@ -172,7 +173,7 @@ class Dispatcher(DispatcherServicer):
 
     async def _register(self, node: NodeID, requests: Requests, source: str) -> AgentSession:
         try:
-            async with asyncio.timeout(REGISTER_SECONDS):
+            async with awake_timeout(REGISTER_SECONDS):
                 first = await anext(requests)
                 if first.WhichOneof("said") != "register":
                     raise InvalidArgument("a session begins with Register", field="register")

@@ -38,6 +38,7 @@ from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.view import mesh_of
+from shoal.common.aio.stalls import awake_timeout, stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
@@ -413,7 +414,7 @@ class Sessions:
             return False  # in a storm of reconnects, polling the store would slow it further
         guard = ValueIs(stored_key.key, stored_key.value)
         try:
-            async with asyncio.timeout(DELETE_SECONDS):
+            async with awake_timeout(DELETE_SECONDS):
                 result = await self._kv.txn((guard,), (DeleteRange(stored_key.key),))
         except (TimeoutError, Unavailable) as error:
             _log.info("session key not deleted yet", reason=str(error))
@@ -445,7 +446,8 @@ class Sessions:
 
     def seconds_until_silent(self, session: AgentSession) -> float:
         """Return the seconds until the heartbeat timeout; 0 or less if it has passed."""
-        return session.last_heard + session.silence_limit - monotonic()
+        heard = session.last_heard
+        return heard + session.silence_limit + stalled_since(heard) - monotonic()
 
     def end_all(self) -> None:
         """End every session: this manager has lost its lease."""

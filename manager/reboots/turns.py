@@ -224,7 +224,10 @@ class _Turn:
 
     def _wait(self, what: str) -> _Changes:
         queue, now = self._queue, self._now
-        if now >= queue.deadline and self._seen.is_settled:
+        if (
+            now >= queue.deadline + self._view.stalled_since(queue.since)
+            and self._seen.is_settled
+        ):
             minutes = round((now - queue.since) / timedelta(minutes=1))
             why = f"in the turn of {self._entry.name}, it waited {minutes} minutes for {what}"
             return (Update(ended(queue, QueueState.STOPPED, why, now)),)

@@ -17,10 +17,12 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 from msgspec import Struct, json
+from msgspec.structs import replace
 
 from manager.store import kv
 from manager.store.keys import LEADER_KEY
-from manager.store.lease import HeldLease, LeaseSettings, grant
+from manager.store.leader_lease import Circumstances, LeaderLease
+from shoal.common.aio.stalls import Stalls, awake_timeout
 from shoal.common.clock import monotonic
 from shoal.model import errors
 
@@ -31,12 +33,14 @@ class Candidate(Struct, frozen=True):
     """The leader key's value: a manager's node ID and gRPC address.
 
     Managers before 0.3 do not set `runs_rollouts`, and those before 0.4 not `runs_shutdowns`.
+    `is_alone`: the leader has the long lease of etcd's only voter.
     """
 
     id: str
     address: str
     runs_rollouts: bool = False
     runs_shutdowns: bool = False
+    is_alone: bool = False
 
 
 class Leader(Struct, frozen=True):
@@ -52,7 +56,7 @@ def leader_of(key: kv.KeyValue) -> Leader:
 
 
 class ElectionSettings(Struct, frozen=True):
-    """The election's lease settings and timings, in seconds.
+    """The election's timings, in seconds.
 
     Attributes:
         retry: the pause after a store error or after losing the leadership.
@@ -63,7 +67,6 @@ class ElectionSettings(Struct, frozen=True):
         stable_after: `takeover_pause` is reset once a leader has lasted this long.
     """
 
-    lease: LeaseSettings = LeaseSettings()
     retry: float = 0.2
     attempt: float = 0.5
     takeover_pause: float = 1.0
@@ -77,7 +80,7 @@ class Election:
     `run(lead)` follows the leader key and campaigns when nobody holds it. While this manager
     leads, it runs `lead(epoch)`, normally a TaskGroup with all the leader's loops. `lead` is
     cancelled when the leadership is lost, or shortly before the lease may end because it cannot
-    be renewed (`LeaseSettings.margin`). Its clean-up must not wait for the store.
+    be renewed (`leader_lease`). Its clean-up must not wait for the store.
 
     If `lead` returns, the manager gives up the leadership and campaigns again later. If it
     raises, the manager gives it up and `run` raises the error in the ExceptionGroups of its
@@ -85,7 +88,10 @@ class Election:
     can lead at once.
     """
 
-    def __init__(self, store: kv.KV, me: Candidate, rng: random.Random) -> None:
+    def __init__(
+        self, store: kv.KV, me: Candidate, rng: random.Random, circumstances: Circumstances
+    ) -> None:
+        self._circumstances = circumstances
         self._store = store
         self._me = me
         self._rng = rng
@@ -93,7 +99,7 @@ class Election:
         self._leader: Leader | None = None
         self._known_revision = 0
         self._leader_changed = asyncio.Condition()
-        self._held: HeldLease | None = None
+        self._held: LeaderLease | None = None
         self._epoch = 0
         self._leader_since = 0.0
         self._takeovers = 0
@@ -103,6 +109,11 @@ class Election:
     def epoch(self) -> int:
         """The epoch while this manager may act as leader, otherwise 0."""
         return self._epoch if self._held is not None and self._held.valid else 0
+
+    @property
+    def stalls(self) -> Stalls | None:
+        """The stalls of this manager or its store in its current epoch, if it has one."""
+        return self._held.stalls if self._held is not None else None
 
     def leader(self) -> Leader | None:
         """Return the last known leader, which may be stale."""
@@ -150,7 +161,7 @@ class Election:
                 await self._pause()
 
     async def _read_leader(self) -> int:
-        async with asyncio.timeout(self._settings.attempt):
+        async with awake_timeout(self._settings.attempt):
             found = await self._store.range(LEADER_KEY)
         await self._set_leader(found.kvs[0] if found.kvs else None, found.revision)
         return found.revision
@@ -197,7 +208,11 @@ class Election:
     # -- campaigning and leading
 
     async def _campaign(self, lead: Callable[[int], Awaitable[None]]) -> None:
-        held = await grant(self._store, self._settings.lease)
+        held = LeaderLease(
+            self._store,
+            self._circumstances,
+            lambda is_alone: json.encode(replace(self._me, is_alone=is_alone)),
+        )
         try:
             epoch = await self._acquire(held)
             if epoch and held.valid:
@@ -206,15 +221,13 @@ class Election:
             self._epoch, self._held = 0, None
             await held.revoke()
 
-    async def _acquire(self, held: HeldLease) -> int:
+    async def _acquire(self, lease: LeaderLease) -> int:
         """Create the leader key. Return the epoch, or 0 if another manager was faster."""
+        held, put = await lease.grant()
         try:
             async with asyncio.timeout_at(held.until):
                 try:
-                    await self._store.txn(
-                        (kv.CreateRevisionIs(LEADER_KEY, 0),),
-                        (kv.Put(LEADER_KEY, json.encode(self._me), held.id),),
-                    )
+                    await self._store.txn((kv.CreateRevisionIs(LEADER_KEY, 0),), (put,))
                 except kv.OutcomeUnknown:
                     _log.info("outcome of the campaign unknown, reading it back")
                 found = await self._store.range(LEADER_KEY)
@@ -227,13 +240,13 @@ class Election:
         return holder.create_revision
 
     async def _lead(
-        self, lead: Callable[[int], Awaitable[None]], held: HeldLease, epoch: int
+        self, lead: Callable[[int], Awaitable[None]], held: LeaderLease, epoch: int
     ) -> None:
         self._epoch, self._held = epoch, held
         _log.info("leading", epoch=epoch)
         async with asyncio.TaskGroup() as group:
             acting = group.create_task(_as_coroutine(lead(epoch)), name="lead")
-            keeping = group.create_task(held.keep(), name="leader lease")
+            keeping = group.create_task(held.keep(epoch), name="leader lease")
             replaced = group.create_task(self._wait_until_replaced(epoch), name="leader key")
             try:
                 await asyncio.wait(
@@ -247,6 +260,8 @@ class Election:
         ended = (task for task in (keeping, replaced) if not task.cancelled())
         reason = next((task.result() for task in ended), "the leader's work ended")
         _log.info("no longer leading", epoch=epoch, reason=reason)
+        if acting.cancelled():
+            self._circumstances.note_loss(was_deposed=held.valid)
 
     async def _wait_until_replaced(self, epoch: int) -> str:
         async with self._leader_changed:
@@ -287,7 +302,7 @@ class Election:
     async def _remove(self, observed: int) -> bool:
         """Delete the leader key if it has that epoch. Return whether it was deleted."""
         try:
-            async with asyncio.timeout(self._settings.attempt):
+            async with awake_timeout(self._settings.attempt):
                 result = await self._store.txn(
                     (kv.CreateRevisionIs(LEADER_KEY, observed),), (kv.DeleteRange(LEADER_KEY),)
                 )

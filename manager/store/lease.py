@@ -12,12 +12,16 @@ from msgspec import Struct
 
 from manager.store import kv
 from shoal.common.aio.hedged_requests import hedged
+from shoal.common.aio.stalls import Stalls
 from shoal.common.clock import monotonic
 from shoal.model import errors
 
 _log = structlog.get_logger(__name__)
 
 REVOKE_DEADLINE = 1.0
+SHORT_TTL = 3
+"""The seconds of the leader's and the sessions' leases, unless the manager is overloaded."""
+_RENEW_SECONDS = 0.9
 
 
 class LeaseSettings(Struct, frozen=True):
@@ -32,10 +36,25 @@ class LeaseSettings(Struct, frozen=True):
         margin: how long before expiry the holder stops, so that it can cancel its work in time.
     """
 
-    ttl: int = 3
+    ttl: int = SHORT_TTL
     renew_every: float = 0.3
     retry_every: float = 0.1
     margin: float = 0.15
+
+
+def lease_of_length(ttl: int) -> LeaseSettings:
+    """Return the settings for a lease that is renewed as often as a short one."""
+    return LeaseSettings(ttl, _RENEW_SECONDS / ttl, min(0.1, _RENEW_SECONDS / ttl))
+
+
+async def sleep_until_renewal() -> None:
+    """Sleep until the process wakes anyway to renew such leases."""
+    await asyncio.sleep(_next_multiple(_RENEW_SECONDS) - monotonic())
+
+
+def _next_multiple(period: float) -> float:
+    """Return a time that is a multiple of `period`, so that all leases share a wake-up."""
+    return round(monotonic() / period + 1) * period
 
 
 class HeldLease:
@@ -60,13 +79,13 @@ class HeldLease:
         """Whether the holder may still act."""
         return monotonic() < self._until
 
-    async def keep(self) -> str:
-        """Keep renewing the lease until it is lost; return the reason."""
-        pause = self._settings.renew_every
+    async def keep(self, stalls: Stalls | None = None) -> str:
+        """Renew the lease until it is lost; return the reason. Late renewals are `stalls`."""
+        pause, is_renewed = self._settings.renew_every, True
         while True:
-            # Renew at multiples of the period, so that a process wakes once for all its leases.
-            period = pause * self._ttl
-            wake = min(round(monotonic() / period + 1) * period, self._until)
+            wake = min(_next_multiple(pause * self._ttl), self._until)
+            if stalls is not None and is_renewed:
+                stalls.expect(wake)
             await asyncio.sleep(wake - monotonic())
             if monotonic() >= self._until:
                 return "could not renew the lease in time"
@@ -77,9 +96,9 @@ class HeldLease:
                 return "the lease has expired"
             except (TimeoutError, errors.Unavailable) as error:
                 _log.debug("lease renewal failed", lease=self.id, error=str(error))
-                pause = self._settings.retry_every
+                pause, is_renewed = self._settings.retry_every, False
             else:
-                pause = self._settings.renew_every
+                pause, is_renewed = self._settings.renew_every, True
 
     async def _renew(self) -> None:
         sent = monotonic()

@@ -16,6 +16,7 @@ import structlog
 
 from manager.store import kv
 from manager.store.keys import mutation_key
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
@@ -41,7 +42,7 @@ async def attempt(
 ) -> kv.TxnResult:
     """Send one transaction. Raises `OutcomeUnknown` on a timeout."""
     try:
-        async with asyncio.timeout(ATTEMPT_SECONDS):
+        async with awake_timeout(ATTEMPT_SECONDS):
             return await store.txn(compares, ops)
     except TimeoutError as error:
         raise kv.OutcomeUnknown(
@@ -111,7 +112,7 @@ class Mutations:
     async def _read_or_abandon(self, key: bytes) -> kv.KeyValue | None:
         """Return a transaction's marker key; if absent, create it to block the write."""
         try:
-            async with asyncio.timeout(ATTEMPT_SECONDS):
+            async with awake_timeout(ATTEMPT_SECONDS):
                 there = await self._store.range(key)
         except TimeoutError as error:
             raise Unavailable("the store did not answer in time") from error
@@ -127,7 +128,7 @@ class Mutations:
         now = monotonic()
         if not self._lease or now >= self._lease_until:
             try:
-                async with asyncio.timeout(ATTEMPT_SECONDS):
+                async with awake_timeout(ATTEMPT_SECONDS):
                     self._lease = (await self._store.lease_grant(LEASE_SECONDS)).id
             except (TimeoutError, kv.OutcomeUnknown) as error:
                 # A lease that was created anyway will expire, and nothing else was written.

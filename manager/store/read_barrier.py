@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from manager.store import kv
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model import errors
 
 NO_LEADER = (
@@ -79,7 +80,7 @@ class ReadBarrier:
         if not self._required and self._is_sole_writer():
             return 0
         try:
-            async with asyncio.timeout(self._timeout):
+            async with awake_timeout(self._timeout):
                 revision = (
                     self._required if self._is_sole_writer() else await self._shared_read()
                 )
@@ -104,7 +105,7 @@ class ReadBarrier:
         """Retry until the store returns its revision. The caller sets the timeout."""
         while True:
             try:
-                async with asyncio.timeout(ATTEMPT_SECONDS):
+                async with awake_timeout(ATTEMPT_SECONDS):
                     found = await self._store.range(_PROBE, count_only=True)
             except (TimeoutError, errors.Unavailable):
                 await asyncio.sleep(RETRY_SECONDS)

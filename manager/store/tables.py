@@ -5,7 +5,8 @@ Parts of an index (the tasks of one service, the totals of one node) are copied 
 are updated incrementally; a property test compares them with a recount.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from datetime import datetime, timedelta
 from operator import attrgetter
 from typing import Any, TypeVar, cast
 
@@ -117,10 +118,16 @@ class Tables:
         self._totals: dict[NodeID, NodeTotals] = {}
         self._uses: dict[NetworkID, NetworkUse] = {}
         self._revision = 0
+        self.measure_stalls: Callable[[datetime], timedelta] = (
+            below.measure_stalls if below is not None else lambda _: timedelta()
+        )
 
     @property
     def revision(self) -> int:
         return self._revision if self._below is None else self._below.revision
+
+    def stalled_since(self, since: datetime) -> timedelta:
+        return self.measure_stalls(since)
 
     # -- reading -------------------------------------------------------------------------------
 

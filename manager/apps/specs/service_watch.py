@@ -181,7 +181,8 @@ class ServiceWatch:
         return None
 
     def _stall(self, view: View, service: Service, now: datetime) -> Trouble | None:
-        waited, blocked = now - self._progress_at, self.tasks.blocked
+        waited = now - self._progress_at - view.stalled_since(self._progress_at)
+        blocked = self.tasks.blocked
         if not self._timeout and self._awaits_reboot(view):
             self._progress_at = now  # the node returns, or counts as lost
             return None
@@ -237,7 +238,8 @@ class ServiceWatch:
             for record in busy
             for node in record.copies
         )
-        return now - self._copying_since < (ERROR_WAIT if is_faulty else COPY_WAIT)
+        waited = now - self._copying_since - view.stalled_since(self._copying_since)
+        return waited < (ERROR_WAIT if is_faulty else COPY_WAIT)
 
     def _hanging_hook(self, service: Service) -> Trouble | None:
         for task in self.tasks.coming if POST_START in run_options(service.spec.labels) else ():

@@ -34,6 +34,7 @@ from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.services import Trouble, service_problem, trouble_of_service
 from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
+from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.orchestration.scheduler.volume_holds import HELD, UNRESTORED
 from manager.view import View, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
@@ -82,6 +83,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         ),
         *reported_problems(view, facts),
         *unreachable_nodes(view, facts),
+        *unsteady_leader(view, facts),
         *copied_nodes(view),
         *hosts.ignored_memory_limits(view, facts),
         *unreachable_log_servers(view, facts),

@@ -76,7 +76,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if is_stopped(view, service) or any(t.status.state is not TaskState.RUNNING for t in tasks):
         return NOTHING
     monitor = rule_of(service).monitor
-    due = max((last_change_of(task, now) + monitor for task in tasks), default=now)
+    changes = (last_change_of(task, now) for task in tasks)
+    due = max((at + monitor + view.stalled_since(at) for at in changes), default=now)
     if due > now:
         return Decision(wake_at=due)
     status = replace(pause, state=_RESUMED[pause.state], message="rollback resumed")

@@ -26,7 +26,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     elif not canary.has_ended:
         ended = _ended(view, canary, service, now)
         if ended is None:
-            return Decision(wake_at=canary.deadline)
+            return Decision(wake_at=_deadline(view, canary))
         changes += (Update(ended),)
     return Decision(groups=(Group(changes, "the canary has ended"),)) if changes else NOTHING
 
@@ -50,9 +50,14 @@ def _ended(view: View, canary: Canary, service: Service, now: datetime) -> Canar
             return in_phase(canary, CanaryPhase.PROMOTED, now)
     if why := why or _why_hold_is_over(view, canary):
         return in_phase(canary, CanaryPhase.ABORTED, now, why)
-    if canary.deadline is not None and now >= canary.deadline:
+    if (deadline := _deadline(view, canary)) is not None and now >= deadline:
         return in_phase(canary, CanaryPhase.ROLLED_BACK, now, "it had no result in time")
     return None
+
+
+def _deadline(view: View, canary: Canary) -> datetime | None:
+    since = canary.started_at or canary.created_at
+    return canary.deadline and canary.deadline + view.stalled_since(since)
 
 
 def _why_superseded(view: View, canary: Canary, service: Service) -> str:

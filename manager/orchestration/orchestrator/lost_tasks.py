@@ -79,7 +79,8 @@ def awaits_report_until(make: TaskMaker, tasks: Sequence[Task]) -> datetime | No
     session = _node_of(make.view, living[0]).session
     if session is None or is_in_future(session.since, make.now):
         return None
-    return session.since + REPORT_TIME if make.now < session.since + REPORT_TIME else None
+    until = session.since + REPORT_TIME + make.view.stalled_since(session.since)
+    return until if make.now < until else None
 
 
 def next_report_deadline(make: TaskMaker, slots: Iterable[Sequence[Task]]) -> datetime | None:

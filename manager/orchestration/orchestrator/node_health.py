@@ -125,7 +125,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
 
 
 def _after_grace_period(view: View, node: Node, lost_at: datetime, now: datetime) -> Decision:
-    limit = lost_at + MASS_SILENCE_LIMIT
+    limit = lost_at + MASS_SILENCE_LIMIT + view.stalled_since(lost_at)
     if now < limit and _are_most_nodes_silent(view, lost_at, now):
         wake_at = min(now + cluster_grace_period(view), limit)
         if node.message == MASS_SILENCE_MESSAGE:
@@ -173,14 +173,15 @@ def _connected_between(node: Node, start: datetime, end: datetime) -> bool:
 def _due(view: View, lost_at: datetime, heard_at: datetime) -> datetime:
     """Return when to mark a node down, given its session loss and last response."""
     cluster, allowed = view.cluster(), cluster_grace_period(view)
-    due = min(heard_at + allowed, _latest_due(view, lost_at))
+    due = min(heard_at + allowed + view.stalled_since(heard_at), _latest_due(view, lost_at))
     if cluster is None or cluster.forced_at is None:
         return due
     return max(due, cluster.forced_at + FORCED_CLUSTER_GRACE)
 
 
 def _latest_due(view: View, lost_at: datetime) -> datetime:
-    return lost_at + max(ANSWERING_HOST_LIMIT, 2 * cluster_grace_period(view))
+    allowed = max(ANSWERING_HOST_LIMIT, 2 * cluster_grace_period(view))
+    return lost_at + allowed + view.stalled_since(lost_at)
 
 
 def _down(node: Node, now: datetime, message: str) -> Decision:

@@ -32,7 +32,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if task is not None and not task.ended:  # it may still write to the data
             return NOTHING
         return Decision(groups=(Group((Delete(record),), "the run was removed"),))
-    end = record.until or _end_without_client(record, task)
+    until = record.until and record.until + view.stalled_since(record.updated_at)
+    end = until or _end_without_client(record, task)
     if end is not None and now >= end:
         return Decision(groups=(Group((Delete(service),), "the run is over"),))
     changes = _next_step(TaskMaker(view, service, now, ids), record, task)

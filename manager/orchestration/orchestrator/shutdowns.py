@@ -55,7 +55,8 @@ def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
     if node is None or node.left:
         return _deciding(Delete(record), reason="the node is gone")
     if not node.is_connected:
-        due = (node.lost_since or node.down_since or now) + RETURN_TIME
+        since = node.lost_since or node.down_since or now
+        due = since + RETURN_TIME + view.stalled_since(since)
         if now < due:
             return Decision(wake_at=due)
         return _deciding(Delete(record), reason="the node has not returned")

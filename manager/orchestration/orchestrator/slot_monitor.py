@@ -53,7 +53,7 @@ class SlotMonitor:
                 failed[slot.task] = None
             if settled is None and not failure and (task is None or self._is_replaced(task)):
                 kept.extend(self._watch_moved_task(task))
-            elif settled is None or settled + self._watch_duration() > self._now:
+            elif settled is None or self._watched_until(settled) > self._now:
                 kept.append(msgspec.structs.replace(slot, settled_at=settled))
         return tuple(kept), tuple(failed)
 
@@ -116,6 +116,9 @@ class SlotMonitor:
     def _due(self, slot: UpdatedSlot) -> datetime:
         return deadline_of(self._view, self._rule, slot)
 
+    def _watched_until(self, settled: datetime) -> datetime:
+        return settled + self._watch_duration() + self._view.stalled_since(settled)
+
     def _watch_duration(self) -> timedelta:
         return max(self._rule.delay, self._rule.monitor)
 
@@ -127,7 +130,7 @@ class SlotMonitor:
                 due = self._due(slot)
                 found.append(due if due > self._now else self._now + CHECK_INTERVAL)
                 continue
-            found.append(slot.settled_at + self._watch_duration())
+            found.append(self._watched_until(slot.settled_at))
             if waiting:
                 found.append(slot.settled_at + self._rule.delay)
         return [instant for instant in found if instant > self._now]
@@ -137,10 +140,11 @@ def deadline_of(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
     """Return the deadline of a slot's new task, including the old task's stop time."""
     task = view.task(slot.task)
     if rule.strict or task is None:
-        return slot.begun_at + rule.deadline
+        return slot.begun_at + rule.deadline + view.stalled_since(slot.begun_at)
     before = view.task(task.replaces) if task.replaces is not None else None
     since = max(slot.begun_at, _last_progress_at(task))
-    return since + rule.deadline + longest_stop_time((before or task).service_spec)
+    stop_time = longest_stop_time((before or task).service_spec)
+    return since + rule.deadline + stop_time + view.stalled_since(since)
 
 
 def _last_progress_at(task: Task) -> datetime:

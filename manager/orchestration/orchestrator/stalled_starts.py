@@ -35,7 +35,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for task in view.tasks_of_service(service.id):
         if (patience := _patience(view, service, task)) is None:
             continue
-        if (due := last_change_of(task, now) + patience) > now:
+        since = last_change_of(task, now)
+        if (due := since + patience + view.stalled_since(since)) > now:
             wakes.append(due)
             continue
         why = STALLED + (task.status.err or "no progress")

@@ -254,9 +254,10 @@ class _Roles:
         return volume.away_since is not None and self._has_waited(volume.away_since, delay)
 
     def _has_waited(self, since: datetime, delay: timedelta) -> bool:
-        if self._now < since + delay:
-            self.deadlines.append(since + delay)
-        return self._now >= since + delay
+        due = since + delay + self._view.stalled_since(since)
+        if self._now < due:
+            self.deadlines.append(due)
+        return self._now >= due
 
     def _has_working_primary(self, record: VolumeRecord) -> bool:
         """Whether the primary can fill a new copy; if not, the present one may be needed."""

@@ -84,7 +84,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     hold = view.keyed(VolumeHold, key)
     if hold is None:
         return NOTHING
-    if now >= hold.until:
+    until = hold.until + view.stalled_since(hold.updated_at)
+    if now >= until:
         return Decision(groups=(Group((Delete(hold),), "the hold was not renewed"),))
     reason = f"volume {', '.join(hold.volumes)} is copied"
     users = [task for node in hold.nodes for task in users_of(view, hold.volumes, node)]
@@ -97,6 +98,4 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     ]
     if not users and not hold.stopped:
         changes.append(Update(replace(hold, stopped=True)))
-    return Decision(
-        groups=tuple(Group((change,), reason) for change in changes), wake_at=hold.until
-    )
+    return Decision(groups=tuple(Group((change,), reason) for change in changes), wake_at=until)

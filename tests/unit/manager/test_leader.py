@@ -4,19 +4,23 @@ import asyncio
 import random
 
 import pytest
+from msgspec import json
 from typing_extensions import override
 
-from manager.leader import PROBE_LIMIT, PROBE_SECONDS, Leadership
+from manager.leader import ALONE_LIMIT, PROBE_LIMIT, PROBE_SECONDS, Leadership
 from manager.store.election import Candidate
+from manager.store.keys import LEADER_KEY
+from manager.store.kv import Put
+from manager.store.leader_lease import ALONE_TTL
 from shoal.common.aio.background_loops import stoppable_group
-from tests.doubles.simulated_store import SimulatedEtcd
+from tests.doubles.patience import FixedPatience, etcd_of_three
 
 
 class Hosts:
     """Tracks reachable managers, and each new leader with its predecessor's downtime."""
 
     def __init__(self) -> None:
-        self.etcd = SimulatedEtcd(random.Random(1))
+        self.etcd = etcd_of_three()
         self.dead: set[str] = set()
         self.led: list[tuple[str, float]] = []
         self.leads = asyncio.Event()
@@ -33,7 +37,9 @@ class Hosts:
             await asyncio.Event().wait()
 
         me = Candidate(name, name)
-        return Leadership(self.etcd.client(), me, lead, self.answers, random.Random(name))
+        return Leadership(
+            self.etcd.client(), me, lead, self.answers, random.Random(name), FixedPatience()
+        )
 
 
 @pytest.mark.looptime
@@ -78,3 +84,18 @@ async def test_one_missed_probe_does_not_depose_the_leader() -> None:
         group.stop()
     assert hosts.probes > 20
     assert [name for name, _ in hosts.led] == ["m1"]
+
+
+@pytest.mark.looptime
+async def test_former_only_voter_that_hangs_with_its_long_lease_is_replaced() -> None:
+    hosts = Hosts()
+    value = json.encode(Candidate("m1", "m1", is_alone=True))
+    lease = await hosts.etcd.client().lease_grant(ALONE_TTL)
+    hosts.etcd.state.txn((), (Put(LEADER_KEY, value, lease.id),))
+    async with stoppable_group() as group:
+        group.start(hosts.manager("m2").run(), name="m2")
+        await asyncio.sleep(ALONE_LIMIT - 1)
+        assert hosts.led == []
+        await asyncio.sleep(2)
+        assert [name for name, _ in hosts.led] == ["m2"]
+        group.stop()

@@ -12,8 +12,11 @@ from typing_extensions import override
 from manager.store import kv
 from manager.store.election import Candidate, Election
 from manager.store.keys import LEADER_KEY
+from manager.store.leader_lease import ALONE_TTL
 from shoal.model import errors
+from tests.doubles.patience import FixedPatience, etcd_of_three, set_voters
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
+from tests.stalls import stall
 
 pytestmark = pytest.mark.looptime
 
@@ -24,8 +27,9 @@ class Manager:
     def __init__(self, server: SimulatedEtcd, name: str, acting: list[tuple[str, int]]) -> None:
         self.name = name
         self.store: SimulatedKV = server.client()
+        self.patience = FixedPatience()
         self.election = Election(
-            self.store, Candidate(name, f"{name}:2377"), random.Random(name)
+            self.store, Candidate(name, f"{name}:2377"), random.Random(name), self.patience
         )
         self.acting = acting
 
@@ -40,7 +44,7 @@ class Manager:
 
 @pytest.fixture
 def server() -> SimulatedEtcd:
-    return SimulatedEtcd(random.Random(1))
+    return etcd_of_three()
 
 
 @pytest.fixture
@@ -177,7 +181,9 @@ async def test_leader_resigns_and_campaigns_again_when_lead_returns(
     async def lead(epoch: int) -> None:
         epochs.append(epoch)
 
-    election = Election(server.client(), Candidate("one", "a"), random.Random(1))
+    election = Election(
+        server.client(), Candidate("one", "a"), random.Random(1), FixedPatience()
+    )
     async with running(election, lead):
         await within(5, lambda: len(epochs) == 3)
     assert epochs == sorted(set(epochs))
@@ -187,7 +193,9 @@ async def test_leader_resigns_and_raises_when_lead_fails(server: SimulatedEtcd) 
     async def lead(epoch: int) -> None:
         raise errors.Internal("a loop fell")
 
-    election = Election(server.client(), Candidate("one", "a"), random.Random(1))
+    election = Election(
+        server.client(), Candidate("one", "a"), random.Random(1), FixedPatience()
+    )
     with pytest.raises(ExceptionGroup) as caught:
         await election.run(lead)
     assert caught.group_contains(errors.Internal)
@@ -225,6 +233,50 @@ async def test_leader_survives_two_consecutive_lost_renewals(
         epochs.append(epoch)
         await asyncio.Event().wait()
 
-    async with running(Election(LossyKV(server), Candidate("a", "a"), random.Random(1)), lead):
+    async with running(
+        Election(LossyKV(server), Candidate("a", "a"), random.Random(1), FixedPatience()), lead
+    ):
         await asyncio.sleep(30)
     assert len(epochs) == 1
+
+
+async def test_only_voter_keeps_its_epoch_through_stalls(
+    server: SimulatedEtcd, acting: list[tuple[str, int]]
+) -> None:
+    set_voters(server, 1)
+    server.member_add_learner(("http://m2",))
+    one = Manager(server, "one", acting)
+    async with running(one.election, one.lead):
+        await asyncio.sleep(2)
+        held, fence = list(acting), one.election.fence()
+        for seconds in (5, 60, 3600):
+            stall(seconds)
+            await asyncio.sleep(2)
+        assert (acting, one.patience.losses) == (held, [])
+        assert server.state.txn((fence,), (kv.Put(b"x", b""),)).succeeded
+        assert one.election.stalls.since(0) == pytest.approx(3665, abs=3)
+
+
+@pytest.mark.parametrize("lost_answer", [0, 0.5])
+async def test_lease_follows_the_number_of_voters_within_one_epoch(
+    server: SimulatedEtcd, acting: list[tuple[str, int]], lost_answer: float
+) -> None:
+    def seconds() -> int:
+        return server.lease_time_to_live(server.state.range(LEADER_KEY).kvs[0].lease).granted
+
+    one = Manager(server, "one", acting)
+    one.patience.ttl = 20
+    async with running(one.election, one.lead):
+        await within(1, lambda: bool(acting))
+        held, server.faults.lost_answer = list(acting), lost_answer
+        for voters, ttl in ((1, ALONE_TTL), (2, 20), (1, ALONE_TTL), (3, 20)):
+            set_voters(server, voters)
+            one.patience.is_sole = voters == 1
+            await within(30, lambda ttl=ttl: seconds() == ttl)
+            await asyncio.sleep(30)
+            assert acting == held
+            assert one.election.leader().candidate.is_alone == (voters == 1)
+        one.store.reachable = False
+        await within(20, lambda: not acting)
+        assert server.state.range(LEADER_KEY).count == 1, "it stops before its lease ends"
+        assert one.patience.losses == [False]

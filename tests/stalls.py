@@ -1,0 +1,9 @@
+"""Stalls the process of a test that runs with `looptime`."""
+
+import asyncio
+
+
+def stall(seconds: float) -> None:
+    """Let time pass while nothing runs, as SIGSTOP does."""
+    loop = asyncio.get_running_loop()
+    loop.setup_looptime(start=loop.time() + seconds)
