@@ -82,9 +82,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             for node, usage in filling.values()
         ),
         *reported_problems(view, facts),
-        *unreachable_nodes(view, facts),
-        *unsteady_leader(view, facts),
-        *copied_nodes(view),
+        *_of_connections(view, facts),
         *hosts.ignored_memory_limits(view, facts),
         *unreachable_log_servers(view, facts),
         *hosts.taken_ports(view),
@@ -107,6 +105,12 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
     ]
     problems = with_git_problems(view, facts, problems)
     return tuple(sorted(problems, key=lambda p: (_RANKS[p.severity], _RANKS[p.kind], p.id)))
+
+
+def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
+    yield from unreachable_nodes(view, facts)
+    yield from unsteady_leader(view, facts)
+    yield from copied_nodes(view)
 
 
 def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]:
