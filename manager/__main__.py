@@ -33,8 +33,13 @@ from manager.membership.etcd_join import (
 )
 from manager.membership.etcd_member import EtcdMember
 from manager.membership.force_new_cluster import force_new_cluster
+from manager.membership.integrity.comparison import Copies, ask_through_agent
+from manager.membership.integrity.copy_checks import CopyChecks
+from manager.membership.integrity.digests import serving_digests
+from manager.membership.integrity.etcd_watch import EtcdWatch
+from manager.membership.integrity.repair import Repair, StoreDamaged
 from manager.membership.secret_files import ManagerFiles
-from manager.store.etcd import connect
+from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.wiring import Host
@@ -52,6 +57,7 @@ from shoal.common.host.force_new_cluster_request import (
     clear_force_new_cluster_request,
     is_force_new_cluster_requested,
 )
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.restore_request import take_restore_request, unfinished_restore_path
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
@@ -59,7 +65,7 @@ from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import SystemIds, random_bytes
 from shoal.model.api import docker_routes
 from shoal.model.backup import HostState
-from shoal.model.errors import NotFound, Unavailable
+from shoal.model.errors import NotFound, Unavailable, first_of
 from shoal.model.spec.cluster import InitRequest
 
 _log = structlog.get_logger("manager")
@@ -124,7 +130,10 @@ class Manager:
         """Serve until cancelled."""
         private_socket(self._config).unlink(missing_ok=True)
         (Path(self._config.state) / "etcd").mkdir(mode=0o700, parents=True, exist_ok=True)
-        async with connect(Path(self._config.state) / "etcd") as kv:
+        async with (
+            connect(Path(self._config.state) / "etcd") as kv,
+            serving_digests(self._config, kv),
+        ):
             if (own := take_restore_request(self._config)) is not None:
                 await self._restore_and_serve(kv, own)
                 return
@@ -139,7 +148,7 @@ class Manager:
                 await wait_for_unlock(self._config, ManagerFiles(self._config))
                 await self._be_manager(identity, kv, entered=False)
 
-    async def _create_cluster_and_serve(self, kv: KV) -> None:
+    async def _create_cluster_and_serve(self, kv: EtcdKV) -> None:
         founded: asyncio.Future[Identity] = asyncio.get_running_loop().create_future()
 
         async def init(call: Call) -> web.StreamResponse:
@@ -159,7 +168,7 @@ class Manager:
             await server.serve_unix(Path(self._config.run) / "founding.sock", mode=0o600)
             await self._be_manager(await founded, kv, entered=True)
 
-    async def _restore_and_serve(self, kv: KV, own: HostState) -> None:
+    async def _restore_and_serve(self, kv: EtcdKV, own: HostState) -> None:
         await import_in_thread(
             "manager.backup.restore.restorer", "manager.backup.restore.server"
         )
@@ -180,11 +189,11 @@ class Manager:
         )
         await restore_and_serve(restorer, own, be_manager, ready)
 
-    async def _be_manager(self, identity: Identity, kv: KV, *, entered: bool) -> None:
-        """Run as a manager until cancelled or removed from the etcd cluster.
+    async def _be_manager(self, identity: Identity, kv: EtcdKV, *, entered: bool) -> None:
+        """Run as a manager until cancelled, removed from etcd's members, or found damaged.
 
-        On removal, this deletes the etcd data and returns; the host starts a new process, which
-        rejoins.
+        This then deletes the data or takes it out of use, and returns. The host starts a new
+        process, which rejoins.
         """
         files = ManagerFiles(self._config)
         member = EtcdMember(
@@ -202,16 +211,38 @@ class Manager:
         member_api = RemoteMemberAPI(
             self._config, identity, partial(load_managers, self._config.state), files
         )
+        repair = Repair(self._config, member, member_api.discard, member_api.has_peers)
+        ask = partial(ask_through_agent, self._config, host.identity)
+        reports = HostProblems(self._config.run)
+        checks = CopyChecks(
+            kv, Copies(kv, identity.node_id, ask), reports, self._config.hostname
+        )
+        watch = EtcdWatch(
+            member,
+            kv,
+            member_api,
+            reports,
+            is_healthy=self._in_store,
+            has_peers=member_api.has_peers,
+        )
         try:
             async with asyncio.TaskGroup() as group:
+                runner = ControllerRunner(host, kv, Memory(), self._ids, self._rng)
+                alerts = group.create_task(runner.run([STARTUP_ALERTS]), name="startup alerts")
+                await repair.resume()
                 group.create_task(
                     watch_for_removal(member, member_api, self._in_store), name="membership"
                 )
-                runner = ControllerRunner(host, kv, Memory(), self._ids, self._rng)
-                alerts = group.create_task(runner.run([STARTUP_ALERTS]), name="startup alerts")
+                group.create_task(watch.run(), name="etcd watch")
                 if not entered:
-                    await self._enter(identity, kv, member, member_api)
-                await self._serve(host, alerts)
+                    await self._enter(identity, kv, member, member_api, repair)
+                await checks.at_start()
+                group.create_task(checks.run(), name="copies of the store")
+                await self._serve(host, alerts, checks)
+        except* StoreDamaged as damaged:
+            damage = first_of(damaged)
+            assert isinstance(damage, StoreDamaged)  # noqa: S101 - `except*` has chosen it
+            await repair.begin(damage)
         except* MemberRemoved as removed:
             _log.warning("rejoining the cluster", reason=str(removed.exceptions[0]))
             await member.stop(purge_state=True)
@@ -220,7 +251,12 @@ class Manager:
         return self._manager is not None and self._manager.parts.lease.lease is not None
 
     async def _enter(
-        self, identity: Identity, kv: KV, member: EtcdMember, member_api: RemoteMemberAPI
+        self,
+        identity: Identity,
+        kv: KV,
+        member: EtcdMember,
+        member_api: RemoteMemberAPI,
+        repair: Repair,
     ) -> None:
         """Run this host's etcd as a voting member, or alone after `--force-new-cluster`."""
         if is_force_new_cluster_requested(self._config.state):
@@ -235,16 +271,18 @@ class Manager:
             )
             clear_force_new_cluster_request(self._config.state)
             return
-        await join_store(
-            member,
-            member_api,
-            ManagerFiles(self._config),
-            lambda sentence: _log.info("waiting to join the store", reason=sentence),
-        )
 
-    async def _serve(self, host: Host, startup_alerts: asyncio.Task[None]) -> None:
+        def report(sentence: str) -> None:
+            _log.info("waiting to join the store", reason=sentence)
+            repair.waits(sentence)
+
+        await join_store(member, member_api, ManagerFiles(self._config), report)
+
+    async def _serve(
+        self, host: Host, startup_alerts: asyncio.Task[None], checks: CopyChecks
+    ) -> None:
         self._manager = manager = ActiveManager(
-            host, RandomSources(self._ids, random_bytes, self._rng)
+            host, RandomSources(self._ids, random_bytes, self._rng), checks
         )
         parts = manager.parts
         async with asyncio.TaskGroup() as group:

@@ -21,6 +21,7 @@ from manager.images.locations import ImageLocations
 from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.service_probes import probe_service
+from manager.membership.integrity.copy_checks import CopyChecks
 from manager.membership.join_listener import JoiningListener
 from manager.membership.members_service import ACCESS as MEMBERS_ACCESS
 from manager.membership.members_service import MembersService
@@ -52,7 +53,7 @@ STOP_SECONDS = 1.0
 class ActiveManager:
     """The services of one manager, built but not started."""
 
-    def __init__(self, host: Host, random: RandomSources) -> None:
+    def __init__(self, host: Host, random: RandomSources, copies: CopyChecks) -> None:
         self._host = host
         config, identity, memory = host.config, host.identity.get(), Memory()
         self._config = config
@@ -61,6 +62,7 @@ class ActiveManager:
         self.backups = Backups(
             config, memory, host.kv, data_key, identity.cluster_id, host.clock
         )
+        self.backups.confirm_store = copies.confirm
         agents = AgentConnections(memory, host.identity, config)
         environment = Environment(
             kv=host.kv,
@@ -91,7 +93,7 @@ class ActiveManager:
             parts.authorities, memory, parts.barrier, host.clock
         )
         self._admission = MembersService(
-            parts.members, parts.managers, memory, parts.barrier, data_key, host.kv
+            parts.members, parts.managers, memory, parts.barrier, data_key, host.kv, copies
         )
         registrar = NodeRegistrar(
             parts.authorities,

@@ -54,6 +54,11 @@ class MembersStub:
                 request_serializer=proto_dot_members__pb2.RemoveRequest.SerializeToString,
                 response_deserializer=proto_dot_members__pb2.RemoveResponse.FromString,
                 _registered_method=True)
+        self.Discard = channel.unary_unary(
+                '/shoal.Members/Discard',
+                request_serializer=proto_dot_members__pb2.DiscardRequest.SerializeToString,
+                response_deserializer=proto_dot_members__pb2.DiscardResponse.FromString,
+                _registered_method=True)
 
 
 class MembersServicer:
@@ -88,6 +93,14 @@ class MembersServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Discard(self, request, context):
+        """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
+        May be asked again. Since 0.5.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MembersServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -110,6 +123,11 @@ def add_MembersServicer_to_server(servicer, server):
                     servicer.Remove,
                     request_deserializer=proto_dot_members__pb2.RemoveRequest.FromString,
                     response_serializer=proto_dot_members__pb2.RemoveResponse.SerializeToString,
+            ),
+            'Discard': grpc.unary_unary_rpc_method_handler(
+                    servicer.Discard,
+                    request_deserializer=proto_dot_members__pb2.DiscardRequest.FromString,
+                    response_serializer=proto_dot_members__pb2.DiscardResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -220,6 +238,33 @@ class Members:
             '/shoal.Members/Remove',
             proto_dot_members__pb2.RemoveRequest.SerializeToString,
             proto_dot_members__pb2.RemoveResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Discard(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/shoal.Members/Discard',
+            proto_dot_members__pb2.DiscardRequest.SerializeToString,
+            proto_dot_members__pb2.DiscardResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -41,6 +41,10 @@ class MembersStub:
     """
     Remove: _grpc.UnaryUnaryMultiCallable[_members_pb2.RemoveRequest, _members_pb2.RemoveResponse]
     """Take the caller, or another manager, out of the store's members."""
+    Discard: _grpc.UnaryUnaryMultiCallable[_members_pb2.DiscardRequest, _members_pb2.DiscardResponse]
+    """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
+    May be asked again. Since 0.5.
+    """
 
 @_typing.type_check_only
 class MembersAsyncStub(MembersStub):
@@ -55,6 +59,10 @@ class MembersAsyncStub(MembersStub):
     """
     Remove: _aio.UnaryUnaryMultiCallable[_members_pb2.RemoveRequest, _members_pb2.RemoveResponse]  # type: ignore[assignment]
     """Take the caller, or another manager, out of the store's members."""
+    Discard: _aio.UnaryUnaryMultiCallable[_members_pb2.DiscardRequest, _members_pb2.DiscardResponse]  # type: ignore[assignment]
+    """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
+    May be asked again. Since 0.5.
+    """
 
 class MembersServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -90,5 +98,15 @@ class MembersServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_members_pb2.RemoveResponse, _abc.Awaitable[_members_pb2.RemoveResponse]]:
         """Take the caller, or another manager, out of the store's members."""
+
+    @_abc_1.abstractmethod
+    def Discard(
+        self,
+        request: _members_pb2.DiscardRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_members_pb2.DiscardResponse, _abc.Awaitable[_members_pb2.DiscardResponse]]:
+        """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
+        May be asked again. Since 0.5.
+        """
 
 def add_MembersServicer_to_server(servicer: MembersServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

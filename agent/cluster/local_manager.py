@@ -22,11 +22,13 @@ from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.common.host.config import HostConfig
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked, remove_unlocked_key
 from shoal.common.host.force_new_cluster_request import (
     clear_force_new_cluster_request,
     request_force_new_cluster,
 )
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, check_free
 from shoal.common.host.restore_request import request_restore, unfinished_restore_path
 from shoal.common.host.supervisor_client import SupervisorClient
@@ -37,6 +39,7 @@ from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import ClusterSpec, InitRequest
+from shoal.model.store_health import OF_STORE
 from shoal.model.validate.cluster import check_cluster
 
 _log = structlog.get_logger(__name__)
@@ -215,11 +218,15 @@ class LocalManager:
         """
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=False)
+        await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())
 
     async def stop(self) -> None:
         """Stop manager and etcd permanently, and delete all their data."""
         await self._host.stop_manager()
         await self._host.stop_etcd(purge_state=True)
+        await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())
+        damaged = DamagedFiles(self._config.state, self._config.run)
+        await asyncio.to_thread(damaged.repaired, Path(self._config.state) / "etcd" / "data")
         await asyncio.to_thread(remove_tree, self._config.manager_secrets)
         remove_unlocked_key(self._config)
         clear_force_new_cluster_request(self._config.state)

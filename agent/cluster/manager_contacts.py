@@ -11,18 +11,21 @@ from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import Request
 from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
-from shoal.model.api.docker_routes import PING
+from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
-from shoal.model.api.shoal_routes import HOST_STORE
+from shoal.model.api.shoal_routes import HOST_STORE, HOST_USAGE
 from shoal.model.assignment import ManagerAddress
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port
+from shoal.model.store_health import OF_STORE, store_damage, store_outage
 
 _CONNECT_SECONDS = 3.0
 _ANSWER_SECONDS = 30.0
-_ANSWER_BYTES = 1 << 16
+_ANSWER_BYTES = 1 << 20
 _OK = 200
 
 
@@ -33,14 +36,19 @@ class ManagerContacts:
         self._membership = membership
 
     async def why_no_quorum(self) -> str:
-        """Name the silent managers if they are too many for a quorum; else return ""."""
+        """Name this host's failed store, or the managers that a quorum lacks; or return ""."""
         if self._membership.identity is None:
             return ""
+        own = store_outage(
+            await asyncio.to_thread(HostProblems(self._membership.config.run).all)
+        )
+        if own is not None and own.id.startswith(OF_STORE):
+            return _as_error(own)
         quorum = await self.ask(None)
         return "" if quorum.has_majority or not quorum.managers else quorum.explanation
 
     async def ask(self, own: StoreState | None) -> HostQuorum:
-        """With this host's `own` state, ask the others for theirs."""
+        """With this host's `own` state, ask the others for theirs; else only for damage."""
         agent, current = self._membership.agent, self._membership.identity
         if agent is None or current is None:
             raise FailedPrecondition("this host is not part of a cluster")
@@ -92,7 +100,7 @@ class ManagerContacts:
                     host, port, ssl=client_context(me), server_hostname=manager.node_id
                 )
 
-        request = Request("GET", (PING if own is None else HOST_STORE).path())
+        request = Request("GET", (HOST_USAGE if own is None else HOST_STORE).path())
         try:
             async with asyncio.timeout(_CONNECT_SECONDS if own is None else _ANSWER_SECONDS):
                 client = Client(found.name, connect, caller_headers)
@@ -101,8 +109,17 @@ class ManagerContacts:
             return replace(found, tried=(host_and_port(host, port),))
         if status != _OK:
             return replace(found, responds=True, error=parse_error(status, body).message)
-        store = None if own is None else msgspec.json.decode(body, type=StoreState)
-        return replace(found, responds=True, store=store)
+        if own is None:  # the whole state takes seconds while the manager does not listen
+            problems = msgspec.json.decode(body, type=HostUsage).problems
+            return replace(
+                found, responds=True, store=StoreState(damage=store_damage(problems))
+            )
+        return replace(found, responds=True, store=msgspec.json.decode(body, type=StoreState))
+
+
+def _as_error(problem: HostProblem) -> str:
+    steps = (f"{remedy.label}: `{remedy.command}`" for remedy in problem.remedies)
+    return f"{problem.title}. {problem.reason} {'. '.join(steps)}"
 
 
 def _with_mesh(contact: ManagerContact, peers: Mapping[str, ManagerContact]) -> ManagerContact:

@@ -9,8 +9,11 @@ import platform
 
 from agent.network.host_network import HostNetwork
 from agent.plugins.host import HostPlugins
+from shoal.common.clock import monotonic
 from shoal.common.engine_http import versions
 from shoal.common.host.config import HostConfig, label_map
+from shoal.common.host.host_problems import HostProblems
+from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.ingress.traefik_source import CAPABLE_LABEL
@@ -21,8 +24,10 @@ from shoal.model.objects import (
 )
 from shoal.model.resources import parse_generic_resources
 from shoal.model.spec.task import Platform, Resources
+from shoal.model.store_health import STORE_DOWN, store_outage
 
 _BILLION = 1_000_000_000
+_STORE_CHECK_SECONDS = 1.0
 _PLUGINS = (
     ("Log", "json-file"),
     ("Log", "local"),
@@ -50,6 +55,17 @@ class NodeDescriber:
         self._config = config
         self._network = network
         self._current = current
+        self._is_store_down = False
+        self._store_checked_at = float("-inf")
+
+    def _store_entries(self) -> tuple[tuple[str, str], ...]:
+        """Tell whether a manager's etcd is down. The problems are on a tmpfs."""
+        if self._current.get().role is not Role.MANAGER:
+            return ()
+        if monotonic() - self._store_checked_at >= _STORE_CHECK_SECONDS:
+            self._store_checked_at = monotonic()
+            self._is_store_down = store_outage(HostProblems(self._config.run).all()) is not None
+        return (STORE_DOWN,) if self._is_store_down else ()
 
     def report(self) -> NodeReport:
         """Return the current description."""
@@ -68,7 +84,12 @@ class NodeDescriber:
                 engine=EngineDescription(
                     engine_version=versions.ENGINE,
                     labels={**label_map(self._config.labels), CAPABLE_LABEL: "true"},
-                    plugins=(*_PLUGINS, *self._plugins.entries(), OWN_CAPABILITIES),
+                    plugins=(
+                        *_PLUGINS,
+                        *self._plugins.entries(),
+                        *self._store_entries(),
+                        OWN_CAPABILITIES,
+                    ),
                 ),
             ),
             addr=self._config.address,

@@ -1,6 +1,6 @@
 """A running manager's backup operations. Their code is imported on first use."""
 
-from collections.abc import AsyncIterable, AsyncIterator
+from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager
 from datetime import datetime
 from functools import partial
@@ -25,7 +25,11 @@ if TYPE_CHECKING:
 
 
 class Backups:
-    """Takes and verifies backups on this host."""
+    """Takes and verifies backups on this host.
+
+    Attributes:
+        confirm_store: returns once this host's copy of the store was compared with the others.
+    """
 
     def __init__(
         self,
@@ -39,6 +43,7 @@ class Backups:
         self._config = config
         self._view = view
         self._source = (kv, data_key, cluster, clock)
+        self.confirm_store: Callable[[], Awaitable[None]] | None = None
 
     def _opener(self) -> "OpenStorage":
         """Return the only way in which a manager reaches the places of backups."""
@@ -51,6 +56,12 @@ class Backups:
         from manager.backup.files import BackupFiles
 
         return BackupFiles(*self._source, self._opener())
+
+    async def _files_of_confirmed_store(self) -> "BackupFiles":
+        files = await self._files()
+        if self.confirm_store is not None:
+            await self.confirm_store()
+        return files
 
     def open_volumes(
         self, source: BackupSource, mark: str
@@ -71,13 +82,15 @@ class Backups:
 
     async def content(self, passphrase: str) -> AsyncIterator[bytes]:
         """Yield a backup file."""
-        async for chunk in (await self._files()).content(passphrase):
+        async for chunk in (await self._files_of_confirmed_store()).content(passphrase):
             yield chunk
 
     async def save(self, schedule: BackupSchedule, restored_at: datetime | None) -> str:
         """Write a backup to the schedule's destination and return its location."""
         wanted = wanted_files(self._view, self._source[-1].now())
-        location = await (await self._files()).save(schedule, restored_at, wanted)
+        location = await (await self._files_of_confirmed_store()).save(
+            schedule, restored_at, wanted
+        )
         return f"{self._config.hostname}:{location}" if location.startswith("/") else location
 
     async def times_at(self, source: BackupSource) -> list[datetime]:

@@ -14,14 +14,16 @@ import structlog
 
 from manager.membership.etcd_flags import Peer
 from manager.membership.etcd_member import AddedLearner, EtcdMember, MemberAPI, manager_info
+from manager.membership.integrity.repair import StoreDamaged
 from manager.membership.secret_files import ManagerFiles
+from manager.store.kv import Status
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc
 from shoal.common.cluster.rpc import channel, unary
 from shoal.common.host.config import HostConfig
 from shoal.common.host.release_files import THIS_RELEASE, newest_format
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.common.pki.identity import Identity
-from shoal.model.errors import ClusterError, NotFound, Unavailable
+from shoal.model.errors import AlreadyExists, ClusterError, NotFound, Unavailable, Unimplemented
 from shoal.model.releases import Format, Release, compatible_version
 
 _log = structlog.get_logger(__name__)
@@ -29,6 +31,7 @@ _log = structlog.get_logger(__name__)
 T = TypeVar("T")
 CALL_SECONDS = 10.0
 STANDING_SECONDS = 5.0
+_START_AGAIN_SECONDS = 1.0
 
 
 def admit_request(peer_url: str, release: Release, newest: Format) -> members_pb2.AdmitRequest:
@@ -94,6 +97,24 @@ class RemoteMemberAPI:
 
         return (await self._ask_any_manager(ask)).member
 
+    async def discard(self) -> None:
+        """Have this host's member removed, so that it can join again."""
+
+        async def ask(address: str) -> members_pb2.DiscardResponse:
+            async with channel(address, self._identity) as to:
+                stub = members_pb2_grpc.MembersStub(to)
+                try:
+                    request = members_pb2.DiscardRequest()
+                    return await unary(stub.Discard, request, seconds=CALL_SECONDS)
+                except Unimplemented as error:
+                    raise Unavailable(f"the manager at {address} needs an upgrade") from error
+
+        await self._ask_any_manager(ask)
+
+    def has_peers(self) -> bool:
+        """Whether this host knows another manager."""
+        return any(address != self._config.manager_address for address in self._managers())
+
     async def fetch_etcd_certificate(self) -> None:
         """Get a certificate for etcd, and save it with its key and roots."""
         key = new_key_pem()
@@ -132,11 +153,17 @@ async def join_store(
     files: ManagerFiles,
     report: Callable[[str], None],
 ) -> None:
-    """Join, or resume an earlier attempt; return once this etcd member is a voter."""
+    """Join, or resume an earlier attempt; return once this etcd member is a voter.
+
+    Raises:
+        StoreDamaged: this host is a member, but its data is gone.
+    """
+    if not member.has_data and (await member.process()).etcd_argv:
+        raise _missing_data(member)
     if not files.has_tls:
         await member_api.fetch_etcd_certificate()
     if member.has_data and _has_key(files):
-        status = await member.start()
+        status = await _start(member, report)
         if not status.is_learner:
             return
         try:
@@ -145,7 +172,24 @@ async def join_store(
             _log.info("learner was removed, joining again")
         else:
             return
-    await member.join(member_api, report)
+    try:
+        await member.join(member_api, report)
+    except AlreadyExists as error:
+        raise _missing_data(member, f", and {error}") from error
+
+
+def _missing_data(member: EtcdMember, more: str = "") -> StoreDamaged:
+    return StoreDamaged(f"{member.data_directory} has no data{more}", is_in_files=True)
+
+
+async def _start(member: EtcdMember, report: Callable[[str], None]) -> Status:
+    """Keep trying: a restart of the manager would interrupt the check of etcd's files."""
+    while True:
+        try:
+            return await member.start()
+        except Unavailable as error:
+            report(str(error))
+            await asyncio.sleep(_START_AGAIN_SECONDS)
 
 
 class MemberRemoved(Unavailable):

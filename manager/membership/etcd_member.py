@@ -39,6 +39,8 @@ from shoal.model.objects import ManagerInfo
 _log = structlog.get_logger("manager.membership.etcd_member")
 
 _FORCE_NEW_CLUSTER = "--force-new-cluster"
+_NEW_CLUSTER = "--initial-cluster-state=new"
+"""Only for one start: an etcd that loses its data later would begin a second cluster."""
 # GOGC: etcd uses less memory than with Go's default of 100, and it shares the host. GOMAXPROCS:
 # with more processors, each etcd tick would wake idle threads on them.
 _ENVIRONMENT = {"GOGC": "50", "GOMAXPROCS": "1"}
@@ -260,6 +262,8 @@ class EtcdMember:
         self._host = host
         self._kv = kv
         self._url = peer_url(config.address, config.etcd_port)
+        self.data_directory = Path(config.state) / "etcd" / DATA_DIRECTORY
+        self.is_joining = False
 
     @property
     def url(self) -> str:
@@ -269,7 +273,16 @@ class EtcdMember:
     @property
     def has_data(self) -> bool:
         """Whether this host has etcd data: it was a member and was not purged since."""
-        return (Path(self._config.state) / "etcd" / DATA_DIRECTORY / "member").exists()
+        return (self.data_directory / "member").exists()
+
+    async def process(self) -> Reply:
+        """Return etcd's pid and command line; the latter is empty unless it should run."""
+        return await self._host.status()
+
+    async def run_as_before(self, argv: Sequence[str]) -> None:
+        """Undo a `stop`, so that etcd keeps its version; `argv` is from `process`."""
+        if argv:
+            await self._host.start_etcd(argv, _ENVIRONMENT)
 
     async def create(self) -> Status:
         """Start a cluster with this one member. Return when it accepts writes."""
@@ -278,7 +291,8 @@ class EtcdMember:
                 f"{self._config.state}/etcd holds the data of an earlier cluster: leave it "
                 f"first, or take it over with `docker swarm init --force-new-cluster`"
             )
-        await self._run(initial_flags("new", (Peer(self._node, self._url),)))
+        initial = initial_flags("existing", (Peer(self._node, self._url),))
+        await self._run(initial, once=() if self.has_data else (_NEW_CLUSTER,))
         return await self._wait_for_status(lambda status: status.leader != 0)
 
     async def start(self, min_etcd: Version = (), snapshot_entries: int = 0) -> Status:
@@ -326,7 +340,7 @@ class EtcdMember:
         as committed. `recover` drops that entry, so a replay would give other revisions, and
         the members would disagree on every conditional write. Any snapshot prevents a replay.
         """
-        snapshots = Path(self._config.state) / "etcd" / DATA_DIRECTORY / "member" / "snap"
+        snapshots = self.data_directory / "member" / "snap"
 
         def has_snapshot() -> bool:
             return any(snapshots.glob("*.snap"))
@@ -391,7 +405,9 @@ class EtcdMember:
         prefixes = ("--initial-cluster-state=", "--initial-cluster=")
         argv = (await self._host.status()).etcd_argv
         kept = tuple(flag for flag in argv if flag.startswith(prefixes))
-        return kept or initial_flags("existing", (Peer(self._node, self._url),))
+        if kept and _NEW_CLUSTER not in kept:  # releases before 0.5 kept that flag
+            return kept
+        return initial_flags("existing", (Peer(self._node, self._url),))
 
     async def _add_as_learner(
         self, member_api: MemberAPI, notify: Callable[[str], None]
@@ -451,6 +467,7 @@ class EtcdMember:
                 report(sentence)
             last = sentence
 
+        self.is_joining = True
         try:
             async with asyncio.timeout(_JOIN_SECONDS):
                 yield notify
@@ -458,3 +475,5 @@ class EtcdMember:
             raise Unavailable(
                 f"this manager could not join within {_JOIN_SECONDS:.0f} s: {last}"
             ) from error
+        finally:
+            self.is_joining = False

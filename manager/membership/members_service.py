@@ -15,6 +15,7 @@ import structlog
 from typing_extensions import override
 
 from manager.membership.etcd_member import EtcdMembership
+from manager.membership.integrity.copy_checks import CopyChecks
 from manager.store.commit import Commit
 from manager.store.kv import KV, Member
 from manager.store.memory import Memory
@@ -31,12 +32,14 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import ManagerInfo, Node
 from shoal.model.releases import FIRST_VERSION, Format, Release, admission_refusal
 from shoal.model.states import NodeRole
+from shoal.model.store_health import is_store_down
 
 ACCESS: Access = {
     "/shoal.Members/Admit": MANAGERS,
     "/shoal.Members/Promote": MANAGERS,
     "/shoal.Members/Standing": MANAGERS,
     "/shoal.Members/Remove": MANAGERS,
+    "/shoal.Members/Discard": MANAGERS,
 }
 ATTEMPTS = 5
 
@@ -103,11 +106,11 @@ class ManagerList:
         await self._change(node, NodeRole.WORKER, None, is_wanted=is_leaving)
 
     def reachable(self) -> frozenset[str]:
-        """Return the managers whose agents have a session: their hosts are up."""
+        """Return the managers whose agents have a session, unless their etcd is down."""
         return frozenset(
             node.id
             for node in self._memory.nodes()
-            if node.manager is not None and node.is_connected
+            if node.manager is not None and node.is_connected and not is_store_down(node)
         )
 
     async def _change(
@@ -148,6 +151,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         barrier: ReadBarrier,
         data_key: bytes,
         kv: KV,
+        copies: CopyChecks,
     ) -> None:
         self._membership = membership
         self._manager_list = manager_list
@@ -155,6 +159,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         self._barrier = barrier
         self._data_key = data_key
         self._kv = kv
+        self._copies = copies
 
     @override
     async def Admit(
@@ -163,6 +168,7 @@ class MembersService(members_pb2_grpc.MembersServicer):
         node = await self._caller(context)
         if refusal := await self._refusal(request):
             raise Unavailable(refusal, retry_after=5.0)  # another manager's etcd may be older
+        await self._copies.require_agreement(without=node)
         for member in await self._kv.member_list():  # etcd allows only one learner
             if is_abandoned(member, self._memory.nodes()):
                 await self._membership.remove(member.id, self._manager_list.reachable())
@@ -204,6 +210,19 @@ class MembersService(members_pb2_grpc.MembersServicer):
         await self._caller(context)
         await self._manager_list.remove(NodeID(request.node_id), is_leaving=True)
         return members_pb2.RemoveResponse()
+
+    @override
+    async def Discard(
+        self, request: members_pb2.DiscardRequest, context: Any
+    ) -> members_pb2.DiscardResponse:
+        """The caller has stopped its etcd, so the removal needs a quorum without it."""
+        node = await self._caller(context)
+        await self._copies.require_agreement(without=node)
+        for member in await self._kv.member_list():
+            if member.name == node:
+                await self._membership.remove(member.id, self._manager_list.reachable())
+                _log.warning("member with a damaged store removed", node=node)
+        return members_pb2.DiscardResponse()
 
     async def _refusal(self, request: members_pb2.AdmitRequest) -> str:
         """Return why a joining manager's version cannot read the store, or ""."""

@@ -49,6 +49,7 @@ _ANSWERS: dict[str, Any] = {
     "Cluster/MemberUpdate": rpc.MemberUpdateResponse,
     "Maintenance/Alarm": rpc.AlarmResponse,
     "Maintenance/Defragment": rpc.DefragmentResponse,
+    "Maintenance/HashKV": rpc.HashKVResponse,
     "Maintenance/MoveLeader": rpc.MoveLeaderResponse,
     "Maintenance/Status": rpc.StatusResponse,
 }
@@ -203,6 +204,14 @@ class EtcdKV:
     async def defragment(self) -> None:
         request = rpc.DefragmentRequest()
         await self._call_repeatable("Maintenance/Defragment", request, (), MAINTENANCE_DEADLINE)
+
+    async def hash(self, revision: int) -> int:
+        """Return etcd's hash of the history up to a revision; may raise `Compacted`."""
+        request = rpc.HashKVRequest(revision=revision)
+        answer = await self._call_repeatable(
+            "Maintenance/HashKV", request, (), MAINTENANCE_DEADLINE, revision=revision
+        )
+        return int(answer.hash)
 
     async def usage(self) -> StoreUsage:
         return await read_usage(self._channel.socket)

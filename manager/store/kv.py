@@ -411,16 +411,18 @@ value sizes differ between tables.
 _EDGES = [edge for table in _LARGE_VALUES for edge in (table, table[:-1] + b"0")]
 
 
-async def pages(kv: KV, select: Selector, *, size: int = 2000) -> AsyncIterator[RangeResult]:
+async def pages(
+    kv: KV, select: Selector, *, size: int = 2000, revision: int = 0
+) -> AsyncIterator[RangeResult]:
     """Read many keys in pages that all show the same revision.
 
     A page has up to `size` keys, and fewer if values are large, since decoding a page blocks
-    the event loop. The first page's `revision` is the one that is shown; watch from there + 1.
+    the event loop. Unless `revision` is given, the first page's is shown; watch from there + 1.
     Raises `Compacted` if reading takes longer than the history is kept.
     """
     span, limit = as_span(select), min(size, _FIRST_PAGE)
-    page = await kv.range(span, limit=limit)
-    shown = page.revision
+    page = await kv.range(span, limit=limit, revision=revision)
+    shown = revision or page.revision
     yield page
     if not page.more:
         return

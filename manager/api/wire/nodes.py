@@ -7,6 +7,7 @@ from shoal.model.ingress.traefik_source import CAPABLE_LABEL
 from shoal.model.objects import Node
 from shoal.model.plugins import NOTE
 from shoal.model.states import NodeState, Reachability
+from shoal.model.store_health import is_store_down
 from shoal.model.subnet_conflicts import RouteConflicts
 
 
@@ -35,7 +36,9 @@ def _taken_ports(node: Node) -> str:
 
 
 def reachability(node: Node) -> Reachability:
-    """Derive a manager's reachability from its node state; etcd fails with its host."""
+    """Derive a manager's reachability from its node state, and its report about etcd."""
+    if is_store_down(node):
+        return Reachability.UNREACHABLE
     if node.state is NodeState.READY:
         return Reachability.REACHABLE
     if node.state in (NodeState.DOWN, NodeState.DISCONNECTED):

@@ -8,6 +8,7 @@ from manager.view import View
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
+from shoal.model.store_health import is_store_down
 
 
 class Quorum(Struct, frozen=True):
@@ -42,6 +43,7 @@ def is_lost(node: Node) -> bool:
 
 
 def quorum_of(view: View, without: Container[NodeID] = ()) -> Quorum:
-    """Count the managers, treating those in `without` as lost."""
+    """Count the managers, treating those in `without` and those without etcd as lost."""
     managers = [node for node in view.nodes() if node.manager is not None]
-    return Quorum(len(managers), sum(not (is_lost(n) or n.id in without) for n in managers))
+    out = sum(is_lost(n) or is_store_down(n) or n.id in without for n in managers)
+    return Quorum(len(managers), len(managers) - out)

@@ -4,7 +4,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote
 from typing import NamedTuple
 
-from shoal.model.api.quorum import RECOVER_COMMAND, HostQuorum, ManagerContact
+from shoal.model.api.quorum import (
+    RECOVER_COMMAND,
+    RESTORE_COMMAND,
+    RESTORE_LOSES,
+    HostQuorum,
+    ManagerContact,
+)
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import utc_text
 
@@ -30,11 +36,13 @@ def choose(views: Mapping[str, HostQuorum], keep: str = "") -> Plan:
     managers = _merged(views)
     alive = sorted(
         (manager for manager in managers.values() if manager.responds),
-        key=lambda manager: (_age(manager), manager.node_id in views),
+        key=lambda manager: (not manager.damage, _age(manager), manager.node_id in views),
         reverse=True,
     )
     if working := next((m for m in alive if m.store and m.store.has_quorum), None):
         raise has_quorum_error(working.name)
+    if not keep and all(manager.damage for manager in alive):
+        raise _no_intact_copy(alive, [m for m in managers.values() if not m.responds])
     unknown = [manager for manager in alive if manager.store is None]
     if any(view.has_majority for view in views.values()) and (
         not keep or any(manager.node_id not in views for manager in unknown)
@@ -62,6 +70,19 @@ def choose(views: Mapping[str, HostQuorum], keep: str = "") -> Plan:
     others = (m for m in alive if m is not kept and m.node_id in members)
     lost = (m for m in managers.values() if not m.responds and m.node_id in members)
     return Plan(kept, tuple(others), tuple(lost))
+
+
+def _no_intact_copy(
+    damaged: Sequence[ManagerContact], silent: Sequence[ManagerContact]
+) -> FailedPrecondition:
+    causes = " ".join(f"{manager.name}: {manager.damage}" for manager in damaged)
+    start = (
+        f"Start {names_of(silent)} if you can, and try again. Otherwise r" if silent else "R"
+    )
+    return FailedPrecondition(
+        f"no manager that is left has an intact copy of the store. {causes} {start}estore a"
+        f" backup with `{RESTORE_COMMAND}`; {RESTORE_LOSES}."
+    )
 
 
 def has_quorum_error(manager: str) -> FailedPrecondition:
@@ -98,7 +119,10 @@ def _newest(
     unknown: Sequence[ManagerContact],
     views: Mapping[str, HostQuorum],
 ) -> ManagerContact:
-    if any(view.has_mesh and len(alive) >= view.needed for view in views.values()):
+    if any(
+        view.has_mesh and sum(not m.damage for m in alive) >= view.needed
+        for view in views.values()
+    ):
         raise FailedPrecondition(
             f"enough managers for a quorum run, but do not reach each other: {names_of(alive)}."
             " If their IP addresses have changed, `shoal node repair USER@HOST...` brings the"
@@ -125,6 +149,8 @@ def consequences(plan: Plan) -> Iterator[str]:
         if (store := manager.store) is not None and store.written_at is not None:
             at = utc_text(store.written_at)
             yield f"{manager.name} has the state up to change {store.commit}, written {at}."
+    if damaged := [manager for manager in (kept, *plan.others) if manager.damage]:
+        yield f"The copy of the store is damaged on {names_of(damaged)}."
     yield f"The cluster continues from the state of {kept.name}. Containers keep running."
     yield (
         f"Changes that had not reached {kept.name} are lost for good, such as deploys, secrets"

@@ -2,6 +2,7 @@
 
 GET /shoal/v1/host/store     StoreState of this host
 GET /shoal/v1/host/quorum    HostQuorum: asks each manager's host for its StoreState
+GET /shoal/v1/host/store/digest?member=ID&revision=N&content=1    StoreDigest; needs a quorum
 """
 
 from datetime import datetime
@@ -9,6 +10,8 @@ from datetime import datetime
 from shoal.model.formats.json_names import FullJSON
 
 RECOVER_COMMAND = "shoal cluster recover"
+RESTORE_COMMAND = "shoal restore --force BACKUP"
+RESTORE_LOSES = "every change to the cluster since that backup is lost"
 
 
 class StoreState(FullJSON, frozen=True, kw_only=True):
@@ -18,12 +21,25 @@ class StoreState(FullJSON, frozen=True, kw_only=True):
         incarnation: rises with each restore and forced new cluster.
         commit: the index of the last Raft entry that it knows to be committed; 0 without data.
         written_at: when it last wrote to its Raft log.
+        damage: why the copy is proven to be damaged; empty if it is not.
     """
 
     has_quorum: bool = False
     incarnation: int = 0
     commit: int = 0
     written_at: datetime | None = None
+    damage: str = ""
+
+
+class StoreDigest(FullJSON, frozen=True, kw_only=True):
+    """A manager's digest of the requested revision; empty if that is compacted.
+
+    `revision` is the current one of its copy.
+    """
+
+    hostname: str
+    revision: int
+    digest: str
 
 
 class ManagerContact(FullJSON, frozen=True, kw_only=True):
@@ -43,6 +59,10 @@ class ManagerContact(FullJSON, frozen=True, kw_only=True):
     error: str = ""
 
     @property
+    def damage(self) -> str:
+        return self.store.damage if self.store is not None else ""
+
+    @property
     def place(self) -> str:
         return f"{self.name} (tried {', '.join(self.tried)})" if self.tried else self.name
 
@@ -59,12 +79,20 @@ class HostQuorum(FullJSON, frozen=True, kw_only=True):
 
     @property
     def has_majority(self) -> bool:
-        return sum(manager.responds for manager in self.managers) >= self.needed
+        return sum(m.responds and not m.damage for m in self.managers) >= self.needed
 
     @property
     def explanation(self) -> str:
         """Why there is no quorum, and what to do; only true without a majority."""
         silent = "; ".join(manager.place for manager in self.managers if not manager.responds)
+        if damaged := ", ".join(manager.name for manager in self.managers if manager.damage):
+            start = f" There is no response from {silent}: start them first." if silent else ""
+            return (
+                f"no quorum: the cluster needs {self.needed} of its {len(self.managers)}"
+                f" managers, and the copy of the store is damaged on {damaged}.{start} To"
+                f" continue from an intact copy, run `{RECOVER_COMMAND}`; changes that had not"
+                " reached it are lost"
+            )
         repair = "shoal node repair" if self.has_mesh else RECOVER_COMMAND
         return (
             f"no quorum: the cluster needs {self.needed} of its {len(self.managers)} managers,"

@@ -302,6 +302,7 @@ RECREATION_LATER_APPS = Route(
 )
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 HOST_STORE = Route("GET", "/shoal/v1/host/store", ADMIN, stream=True)
+HOST_STORE_DIGEST = Route("GET", "/shoal/v1/host/store/digest", ADMIN, stream=True)
 HOST_QUORUM = Route("GET", "/shoal/v1/host/quorum", ADMIN, stream=True)
 
 # Scheduled backups of volumes, and restoring an app

@@ -1,0 +1,170 @@
+"""Compares this manager's copy of the store with those of the other voters."""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from enum import Enum, auto
+from functools import partial
+from urllib.parse import urlsplit
+
+import msgspec
+import structlog
+from msgspec import Struct, field
+
+from manager.agents.connections import connect_to_agent
+from manager.membership.integrity.digests import HashedKV, current_revision, digest_at
+from manager.store.kv import Member
+from shoal.common.clock import monotonic
+from shoal.common.engine_http.callers import caller_headers
+from shoal.common.engine_http.client import Client
+from shoal.common.engine_http.client_request import Request, build_target
+from shoal.common.engine_http.hop import HOP
+from shoal.common.host.config import HostConfig
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.common.pki.tls import client_context
+from shoal.model.api.quorum import StoreDigest
+from shoal.model.api.shoal_routes import HOST_STORE_DIGEST
+from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.ids import NodeID
+
+_log = structlog.get_logger(__name__)
+
+ANSWER_SECONDS = 4.0
+"""How long another manager may take, beyond ten times what this one took."""
+STARTING_SECONDS = 2.0
+"""How long a starting manager waits for others that may be starting too."""
+_RETRY_SECONDS = 0.1
+_NEWER = "newer"
+
+AskPeer = Callable[[Member, str], Awaitable[StoreDigest]]
+"""Sends a request, given as its target, to a member's host."""
+
+
+class Verdict(Enum):
+    """Whether a majority is for this copy or against it; else, whether any copy differs."""
+
+    SOUND = auto()
+    OUTVOTED = auto()
+    UNDECIDED = auto()
+    UNKNOWN = auto()
+
+
+class Comparison(Struct, frozen=True, kw_only=True):
+    """The digests of one revision. `others` has the voters that gave one, by node ID.
+
+    `seconds` is what this manager's own digests took.
+    """
+
+    voters: int
+    revision: int = 0
+    own: str = ""
+    others: Mapping[str, StoreDigest] = field(default_factory=dict)
+    seconds: float = 0.0
+
+    @property
+    def differing(self) -> dict[str, str]:
+        """The hostnames of the managers with another digest, by node ID."""
+        return {n: a.hostname for n, a in self.others.items() if a.digest != self.own}
+
+    @property
+    def verdict(self) -> Verdict:
+        votes = Counter([self.own, *(answer.digest for answer in self.others.values())])
+        digest, count = votes.most_common(1)[0]
+        if count > self.voters // 2:
+            return Verdict.SOUND if digest == self.own else Verdict.OUTVOTED
+        return Verdict.UNDECIDED if len(votes) > 1 else Verdict.UNKNOWN
+
+
+class Copies:
+    """Compares the copies. A voter that is down, or of an earlier version, has no vote."""
+
+    def __init__(self, kv: HashedKV, me: NodeID, ask: AskPeer) -> None:
+        self._kv = kv
+        self._me = me
+        self._ask = ask
+
+    async def compare(self, *, is_starting: bool = False) -> Comparison:
+        """Compare at the current revision; `Unavailable` without a quorum.
+
+        With `is_starting`, this returns as soon as a majority agrees with this copy.
+        """
+        revision = await current_revision(self._kv)
+        voters = [member for member in await self._kv.member_list() if not member.is_learner]
+        if len(voters) == 1 or all(member.name != self._me for member in voters):
+            return Comparison(voters=len(voters), revision=revision)
+        collect = partial(self._collect, voters, is_starting=is_starting)
+        found = await collect(revision, of_content=False)
+        is_settled = is_starting and found.verdict is Verdict.SOUND
+        if found.own and (is_settled or not found.differing):
+            return found
+        found = await collect(await current_revision(self._kv), of_content=True)
+        if not found.own:
+            raise Unavailable("the store was compacted while the copies were compared")
+        reached = await current_revision(self._kv)
+        others = {
+            # A copy that has lost writes stays behind, maybe even behind a compaction.
+            node: msgspec.structs.replace(answer, digest=_NEWER)
+            if answer.revision > reached
+            else answer
+            for node, answer in found.others.items()
+        }
+        return msgspec.structs.replace(
+            found, others={n: a for n, a in others.items() if a.digest}
+        )
+
+    async def _collect(
+        self, voters: Sequence[Member], revision: int, *, of_content: bool, is_starting: bool
+    ) -> Comparison:
+        began = monotonic()
+        own = await digest_at(self._kv, revision, of_content=of_content)
+        now, others = monotonic(), dict[str, StoreDigest]()
+        found = Comparison(
+            voters=len(voters), revision=revision, own=own, others=others, seconds=now - began
+        )
+        me = next(member for member in voters if member.name == self._me)
+        query = {
+            "member": f"{me.id:x}",
+            "revision": str(revision),
+            "content": f"{of_content:d}",
+        }
+        target = build_target(HOST_STORE_DIGEST.path(), query=list(query.items()))
+        deadline = now + ANSWER_SECONDS + 10 * found.seconds
+        retry_until = now + STARTING_SECONDS * is_starting
+
+        async def vote(member: Member) -> None:
+            if answer := await self._answer_of(member, target, retry_until, deadline):
+                others[member.name] = answer
+            if is_starting and found.verdict is Verdict.SOUND:
+                for task in tasks:
+                    task.cancel()
+
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(vote(m), name="digest") for m in voters if m is not me]
+        return found
+
+    async def _answer_of(
+        self, member: Member, target: str, retry_until: float, deadline: float
+    ) -> StoreDigest | None:
+        while True:
+            try:
+                async with asyncio.timeout_at(deadline):
+                    return await self._ask(member, target)
+            except (ClusterError, OSError, msgspec.MsgspecError) as error:
+                if not isinstance(error, Unavailable) or monotonic() >= retry_until:
+                    _log.debug("no digest from a manager", node=member.name, reason=repr(error))
+                    return None
+            await asyncio.sleep(_RETRY_SECONDS)
+
+
+async def ask_through_agent(
+    config: HostConfig, identity: CurrentIdentity, member: Member, target: str
+) -> StoreDigest:
+    """The `AskPeer` of a real host. It takes the address from etcd, not from a stored node."""
+    host = urlsplit(member.peer_urls[0]).hostname or ""
+    address, node = (config.direct(host), config.agent_port), NodeID(member.name)
+    client = Client(
+        f"node {node}",
+        partial(connect_to_agent, node, node, address, client_context(identity.get())),
+        lambda: [(HOP, "manager"), *caller_headers()],
+    )
+    return msgspec.convert(await client.fetch_json(Request("GET", target)), StoreDigest)
