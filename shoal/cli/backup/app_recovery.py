@@ -17,9 +17,8 @@ from shoal.cli.backup.restore_progress import (
     next_status,
     print_undo,
 )
-from shoal.cli.backup.volume_status import patiently
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.waiting import Reminder
+from shoal.cli.client.waiting import Reminder, patiently
 from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.app_recovery import RecoveryDeploy, RecoveryPlan, RecoveryRequest
