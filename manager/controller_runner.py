@@ -8,8 +8,9 @@ controller has its own task, so one that fails or hangs does not affect the othe
 """
 
 import asyncio
+import itertools
 import random
-from collections.abc import Awaitable, Callable, Hashable, Iterable
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from enum import Enum, auto
 from typing import Generic, TypeVar
@@ -36,6 +37,8 @@ Reconcile = Callable[[], Awaitable[float | None]]
 
 MIN_PAUSE_SECONDS = 0.01
 """Minimum delay between runs, so a controller returning 0 cannot hog the event loop."""
+STAGGER_SECONDS = 2.0
+"""An overloaded new leader starts its controllers that `can_wait` this far apart."""
 
 
 class Scope(Enum):
@@ -58,6 +61,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
         only_if: filters the changes that trigger a run. Must be fast and must not raise.
         batch_seconds: the delay between a change and the run, so that changes share a run.
         start_after: the delay before the first run.
+        can_wait: its first run in a term is expensive and not urgent; see `STAGGER_SECONDS`.
         retry: the delays after consecutive failures. Changes do not shorten them.
         critical: an error stops the manager instead of being retried.
         needed_if: the controller is built only once this returns true.
@@ -71,6 +75,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
     only_if: ChangeFilter | None = None
     batch_seconds: float = 0.0
     start_after: float = 0.0
+    can_wait: bool = False
     retry: Backoff = Backoff(first=0.2, cap=30.0)
     critical: bool = False
     needed_if: Callable[[View], bool] = lambda _: True
@@ -99,6 +104,7 @@ class _Term(Struct, frozen=True):
     epoch: int
     silence: float
     ended: asyncio.Event
+    delays: Iterator[float]
 
 
 class ControllerRunner(Generic[Parts]):
@@ -123,13 +129,14 @@ class ControllerRunner(Generic[Parts]):
                 run = self._run_in_each_term(row) if is_leaders else self._run(row, None)
                 group.create_task(run, name=row.name)
 
-    async def lead(self, epoch: int, silence: float) -> None:
+    async def lead(self, epoch: int, silence: float, *, is_overloaded: bool = False) -> None:
         """Let the leader's controllers run in this epoch, until cancelled.
 
         Cancelling does not wait for the controllers to stop: a stuck one is fenced, and must
         not keep this manager out of the next election.
         """
-        self._term = term = _Term(epoch, silence, asyncio.Event())
+        step = STAGGER_SECONDS if is_overloaded else 0.0
+        self._term = term = _Term(epoch, silence, asyncio.Event(), itertools.count(step, step))
         self._elected.set()
         try:
             await term.ended.wait()
@@ -148,7 +155,8 @@ class ControllerRunner(Generic[Parts]):
                     running.cancel()
 
     async def _run(self, row: Controller[Parts], term: _Term | None) -> None:
-        await asyncio.sleep(row.start_after)
+        delay = next(term.delays) if term is not None and row.can_wait else 0.0
+        await asyncio.sleep(row.start_after + delay)
         with self._memory.woken_by(*row.woken_by, only_if=row.only_if) as woken:
             async with asyncio.TaskGroup() as group:
                 jobs = Jobs(group, woken, _Failures(row, self._rng))

@@ -236,7 +236,9 @@ class ManagerParts:
         deciders = self._blueprint.deciders
         loop = ControlLoop(deciders, memory, fenced(), self.clock, ids, self.loop_statistics)
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._controllers.lead(epoch, silence), name="controllers")
+            is_overloaded = self.steadiness.is_overloaded()
+            lead = self._controllers.lead(epoch, silence, is_overloaded=is_overloaded)
+            group.create_task(lead, name="controllers")
             control = self.keep_running("control loop", loop.run, CONTROL_LOOP_RESTARTS)
             group.create_task(control, name="control loop")
 

@@ -17,10 +17,13 @@ from agent.metrics.listener import serve_metrics
 from agent.metrics.meter import Meter
 from agent.metrics.recent_activity import RecentActivity
 from agent.metrics.recorder import ChartRecorder
+from agent.metrics.starvation import report_starvation
 from shoal.common.aio.background_loops import LoopSupervisor
+from shoal.common.aio.stalls import waited_seconds
 from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router, handles
+from shoal.common.host.host_problems import HostProblems
 from shoal.model.api import shoal_routes
 from shoal.model.api.charts import ChartQuery
 
@@ -50,6 +53,7 @@ def observe_host(
         "charts": recorder.run,
         "log archive": engine.log_archive.run,
         "recent activity": activity.run,
+        "starvation": partial(report_starvation, HostProblems(config.run), waited_seconds),
     }
     if address := config.host.metrics_address:
         loops["metrics"] = partial(serve_metrics, address, router)

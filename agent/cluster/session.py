@@ -15,6 +15,7 @@ from agent.cluster.assignments import NOTHING, merge
 from agent.cluster.status_report import Reports
 from proto import dispatcher_pb2, types_pb2
 from proto.convert import from_message, to_message
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.assignment import Assignments, Difference, Stamp
@@ -144,7 +145,7 @@ class Session:
 
     async def _run(self) -> None:
         try:
-            async with asyncio.timeout(self._time_limit):
+            async with awake_timeout(self._time_limit):
                 await self._register()
             self._reports.begin_session()
             self._reports.wake = self.wake
@@ -188,7 +189,7 @@ class Session:
         """Read messages while older ones are being applied, to apply them in batches."""
         while True:
             try:
-                async with asyncio.timeout(SILENT_HEARTBEATS * self._heartbeat):
+                async with awake_timeout(SILENT_HEARTBEATS * self._heartbeat):
                     message = await self._stream.read()
             except (ClusterError, TimeoutError) as error:
                 self._end_reason = error

@@ -11,6 +11,7 @@ import grpc
 import grpc.aio
 
 from proto import dispatcher_pb2, dispatcher_pb2_grpc
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.cluster.rpc import channel, from_status
 from shoal.common.pki.identity import Identity
 from shoal.model.errors import ClusterError, Unavailable
@@ -73,7 +74,7 @@ async def connect_to_manager(
 async def _wait_until_connected(connection: grpc.aio.Channel, limit: float) -> None:
     """Wait for the connection; gRPC itself would try a dead address for 20 seconds."""
     try:
-        async with asyncio.timeout(limit):
+        async with awake_timeout(limit):
             state = connection.get_state(try_to_connect=True)
             while state is not grpc.ChannelConnectivity.READY:
                 if state is grpc.ChannelConnectivity.TRANSIENT_FAILURE:

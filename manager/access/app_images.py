@@ -5,7 +5,6 @@ may use an image only if their apps have made or used it, an admin has loaded it
 registry serves it to them.
 """
 
-import asyncio
 import re
 from collections.abc import Iterator, Mapping
 from typing import TypeVar
@@ -18,6 +17,7 @@ from manager.access.ownership import image_apps, kept_specs, known_apps
 from manager.agents.node_queries import AskAgent
 from manager.control.operations import Operations
 from manager.view import managers_in
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.image_names import NameChanges, images_of
@@ -193,7 +193,7 @@ class ImageRights:
         self, node: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
     ) -> T:
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with awake_timeout(_ANSWER_SECONDS):
                 status, body = await self._ask_agent(node, path, headers)
             if status == _OK:
                 return msgspec.json.decode(body, type=kind)

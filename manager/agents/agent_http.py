@@ -1,23 +1,28 @@
-"""HTTP requests from a manager to the agents of other hosts, each on a new connection."""
+"""HTTP requests from a manager to the agents of other hosts."""
 
 from collections.abc import Mapping
 from functools import partial
 
+from manager.agents.connections import AgentConnections
 from manager.agents.connector import AgentConnector
+from manager.agents.kept_connections import KeepingClient
 from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client import Client
-from shoal.common.engine_http.client_request import JSON_CONTENT, Request
+from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Request
 from shoal.common.engine_http.hop import HOP
 from shoal.model.ids import NodeID
 
 
 def agent_client(agents: AgentConnector, node: NodeID) -> Client:
     """Return a client for a node's agent. Its requests are marked as coming from a manager."""
-    return Client(
-        f"node {node}",
-        partial(agents.connect, node),
-        lambda: [(HOP, "manager"), *caller_headers()],
-    )
+    server, connect = f"node {node}", partial(agents.connect, node)
+    if isinstance(agents, AgentConnections):
+        return KeepingClient(server, connect, _headers, agents.kept, agents.route_to(node))
+    return Client(server, connect, _headers)
+
+
+def _headers() -> list[Header]:
+    return [(HOP, "manager"), *caller_headers()]
 
 
 async def ask(

@@ -3,11 +3,14 @@
 import asyncio
 import socket
 import ssl
+from collections.abc import Hashable
 from contextlib import ExitStack
 from functools import lru_cache
 
 from manager.agents.connector import AgentConnection
+from manager.agents.kept_connections import KeptConnections
 from manager.store.memory import Memory
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.host.config import HostConfig
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.identity import CurrentIdentity
@@ -28,6 +31,12 @@ class AgentConnections:
         self._current = current
         self._config = config
         self._context = lru_cache(maxsize=1)(client_context)  # building one takes milliseconds
+        self.kept = KeptConnections()
+
+    def route_to(self, node: NodeID) -> Hashable:
+        """Return what a kept connection must have been opened with, to be used for the node."""
+        found = self._memory.node(node)
+        return node, found and found.addr, self._context(self._current.get())
 
     async def connect(self, node: NodeID) -> AgentConnection:
         found = self._memory.node(node)
@@ -45,7 +54,7 @@ async def connect_to_agent(
     """Connect to an agent and verify its node ID; errors refer to it as `name`."""
     try:
         opened = await _open_socket(address)
-        async with asyncio.timeout(HANDSHAKE_SECONDS):
+        async with awake_timeout(HANDSHAKE_SECONDS):
             reader, writer = await asyncio.open_connection(
                 sock=opened, ssl=context, server_hostname=node
             )
@@ -64,7 +73,7 @@ async def _open_socket(address: tuple[str, int]) -> socket.socket:
         # asyncio disables Nagle's algorithm only if the protocol is given explicitly.
         opened = on_failure.enter_context(socket.socket(family, proto=socket.IPPROTO_TCP))
         opened.settimeout(0)
-        async with asyncio.timeout(OPEN_SECONDS):
+        async with awake_timeout(OPEN_SECONDS):
             await asyncio.get_running_loop().sock_connect(opened, address)
         on_failure.pop_all()
     return opened

@@ -1,6 +1,5 @@
 """Jobs that an agent runs for as long as their request lasts, and reports as lines of JSON."""
 
-import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from http import HTTPStatus
@@ -10,6 +9,7 @@ import msgspec
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.model.api.route import Route
 from shoal.model.errors import FailedPrecondition, Unavailable
@@ -48,7 +48,7 @@ async def job_events(
 @asynccontextmanager
 async def _responding(node: Node) -> AsyncIterator[None]:
     try:
-        async with asyncio.timeout(SILENT_SECONDS):
+        async with awake_timeout(SILENT_SECONDS):
             yield
     except TimeoutError as error:
         raise Unavailable(

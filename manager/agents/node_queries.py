@@ -7,6 +7,7 @@ from typing import TypeVar
 
 import msgspec
 
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import NodeID
 
@@ -32,7 +33,7 @@ class NodeQueries:
     async def get(self, node: NodeID, target: str) -> tuple[int, bytes]:
         """Return the status and the body; raise `ClusterError` without a response."""
         try:
-            async with self._connections, asyncio.timeout(self._seconds):
+            async with self._connections, awake_timeout(self._seconds):
                 return await self._ask(node, target, {})
         except TimeoutError as error:
             raise Unavailable(f"no response within {self._seconds:g} s") from error

@@ -23,6 +23,7 @@ from manager.store.kv import KV, NoSpace, OutcomeUnknown
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.aio.pacing import LARGE_BYTES
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.access.privileges import of_service
 from shoal.model.changes import Change, Delete, Group
@@ -166,7 +167,7 @@ class StoreWriter:
         if self._memory.revision >= revision:
             return
         try:
-            async with asyncio.timeout(SHOW_SECONDS):
+            async with awake_timeout(SHOW_SECONDS):
                 await self._memory.wait_for(revision)
         except TimeoutError:
             self._barrier.require(revision)

@@ -1,9 +1,9 @@
 """Waits for changes in memory, for requests whose response depends on the leader."""
 
-import asyncio
 from collections.abc import Callable
 
 from manager.store.memory import Memory
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.objects import Object
 
 
@@ -11,7 +11,7 @@ async def wait_until(memory: Memory, condition: Callable[[], bool], seconds: flo
     """Wait for a condition, checked after each change of memory. Return False on timeout."""
     with memory.woken_by(Object) as changed:
         try:
-            async with asyncio.timeout(seconds):
+            async with awake_timeout(seconds):
                 while not condition():
                     changed.clear()
                     await changed.wait()

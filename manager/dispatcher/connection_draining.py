@@ -8,7 +8,9 @@ tracks its own agents' progress, and reads the others' from the store (`Applied`
 """
 
 from collections import deque
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Container, Mapping
+from functools import cache, partial
+from typing import TypeVar
 
 import msgspec
 
@@ -22,6 +24,8 @@ from shoal.model.defaults import endpoint_of, ingress_ports
 from shoal.model.ids import NetworkID, NodeID, ServiceID, TaskID
 from shoal.model.objects import Applied, Service, Task
 from shoal.model.states import TaskState
+
+T = TypeVar("T")
 
 NOTHING_APPLIED = Applied()
 MOST_REMEMBERED_SERVICES = 1000
@@ -159,6 +163,9 @@ class ConnectionDraining:
         done: list[TaskID] = []
         fresh = True
         heard = {n for n, by in holders.items() if by.manager != self._me or n in own_sessions}
+        # Most stopping tasks have the same clients, so the nodes are not visited for each task.
+        slowest_of = cache(partial(_slowest_session, own_sessions))
+        newest_of = cache(partial(_newest_sessions, holders, self._me))
         for identity in sorted(self._stopping_since):
             task = view.task(identity)
             holder = holders.get(task.node_id) if task is not None and task.node_id else None
@@ -167,22 +174,19 @@ class ConnectionDraining:
             if holder.manager == self._me and identity in self._drained:
                 continue
             possible_clients = self._possible_clients(view, task)
-            relevant = [
-                s
-                for node, s in own_sessions.items()
-                if possible_clients is None or node in possible_clients
-            ]
-            if not _all_have_applied(relevant, self._stopping_since[identity], view.revision):
+            slowest = slowest_of(possible_clients)
+            if slowest is not None and (
+                slowest.applied < self._stopping_since[identity]
+                or slowest.opened > view.revision
+            ):
                 continue
             if holder.manager != self._me:
-                if not relevant:
+                if slowest is None:
                     continue  # without such sessions, no manager waits for this one's record
                 done.append(identity)
-                fresh = fresh and all(
-                    session.opened <= written.revision for session in relevant
-                )
+                fresh = fresh and slowest.opened <= written.revision
             elif not _has_disconnected_proxy(view, task, heard) and _is_drained_elsewhere(
-                view, identity, self._me, _holders_for(holders, possible_clients)
+                view, identity, newest_of(possible_clients)
             ):
                 self._drained.add(identity)
                 to_notify.add(task.node_id or NodeID(""))
@@ -219,13 +223,14 @@ class ConnectionDraining:
         return counts
 
 
-def _all_have_applied(
-    relevant: Iterable[OwnSession], since: int, current_revision: int
-) -> bool:
-    """Whether all sessions have applied `since` and are visible in the view."""
-    return all(
-        session.applied >= since and session.opened <= current_revision for session in relevant
-    )
+def _slowest_session(
+    sessions: Mapping[NodeID, OwnSession], clients: frozenset[NodeID] | None
+) -> OwnSession | None:
+    """Return the least that the clients' sessions have applied, and their latest opening."""
+    relevant = _of_clients(sessions, clients)
+    if not relevant:
+        return None
+    return OwnSession(min(s.applied for s in relevant), max(s.opened for s in relevant))
 
 
 def _has_disconnected_proxy(view: View, task: Task, heard: Container[NodeID]) -> bool:
@@ -254,25 +259,28 @@ def _has_published_ports(view: View, task: Task) -> bool:
     return bool(ingress_ports(ports))
 
 
-def _holders_for(
-    holders: Mapping[NodeID, SessionHolder], possible_clients: frozenset[NodeID] | None
-) -> Iterable[SessionHolder]:
-    if possible_clients is None:
-        return holders.values()
-    return [holders[node] for node in possible_clients if node in holders]
+def _of_clients(by_node: Mapping[NodeID, T], clients: frozenset[NodeID] | None) -> list[T]:
+    if clients is None:
+        return list(by_node.values())
+    return [by_node[node] for node in clients if node in by_node]
 
 
-def _is_drained_elsewhere(
-    view: View, task: TaskID, me: NodeID, holders: Iterable[SessionHolder]
-) -> bool:
-    """Whether the other managers in `holders` report the task as drained.
+def _newest_sessions(
+    holders: Mapping[NodeID, SessionHolder], me: NodeID, clients: frozenset[NodeID] | None
+) -> Mapping[NodeID, int]:
+    """Return the revision of each other manager's newest session with one of the clients."""
+    newest: dict[NodeID, int] = {}
+    for holder in _of_clients(holders, clients):
+        if holder.manager != me:
+            newest[holder.manager] = max(newest.get(holder.manager, 0), holder.revision)
+    return newest
+
+
+def _is_drained_elsewhere(view: View, task: TaskID, newest: Mapping[NodeID, int]) -> bool:
+    """Whether the managers in `newest` report the task as drained.
 
     A record written before a session opened does not cover that session.
     """
-    newest: dict[NodeID, int] = {}
-    for holder in holders:
-        if holder.manager != me:
-            newest[holder.manager] = max(newest.get(holder.manager, 0), holder.revision)
     for manager, revision in newest.items():
         node = view.node(manager)
         said = (

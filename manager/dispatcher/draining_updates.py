@@ -6,6 +6,7 @@ the store, once per task and under its lease, for the manager connected to the t
 """
 
 import asyncio
+import time
 
 import structlog
 
@@ -22,6 +23,7 @@ from manager.store.codec import encode
 from manager.store.keys import applied_key, session_key
 from manager.store.kv import KV, LeaseNotFound, Put
 from manager.store.memory import Memory
+from shoal.common.clock import monotonic
 from shoal.model.changes import Event
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -31,6 +33,8 @@ _log = structlog.get_logger(__name__)
 
 BATCH_SECONDS = 0.005
 """Messages from agents that arrive within this time are handled in one check."""
+REST_FACTOR, MAX_REST_SECONDS = 20, 2.0
+"""A check grows with the cluster, so the pause after it is this many times as long."""
 RETRY_SECONDS = 0.2
 
 
@@ -84,10 +88,14 @@ class DrainingUpdates:
         while True:
             await self._woken.wait()
             self._woken.clear()
+            began, worked = monotonic(), time.thread_time()
             record = self._check()
+            # Neither a stall counts, nor real time in a simulation.
+            cost = min(monotonic() - began, time.thread_time() - worked)
+            rest = min(cost * REST_FACTOR, MAX_REST_SECONDS)
             if record is not None:
                 await self._write(record)
-            await asyncio.sleep(BATCH_SECONDS)
+            await asyncio.sleep(max(BATCH_SECONDS, rest))
 
     def _check(self) -> Applied | None:
         """Check all stopping tasks, wake drained tasks' agents, and return what to write."""

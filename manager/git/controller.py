@@ -21,8 +21,9 @@ from manager.git.jobs import answer_of, result_of
 from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
 from manager.store.keyed_changes import put
+from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import Clock
 from shoal.model.api.git_sources import BranchState
 from shoal.model.changes import Group, Update
 from shoal.model.errors import Unavailable
@@ -88,7 +89,7 @@ class Sources:
     async def look(self, app: str) -> None:
         """Poll now, and return once what the poll has shown is stored."""
         wanted: dict[Remote, int] = {}
-        deadline = monotonic() + _LOOK_SECONDS
+        deadline = awake_time() + _LOOK_SECONDS
         while (source := self._memory.keyed(GitSource, app)) is not None:
             if why_paused(self._memory, source):
                 return
@@ -96,7 +97,7 @@ class Sources:
                 wanted[remote] = self.ask(source)
             if self._settled.polls.get(remote, 0) >= wanted[remote]:
                 return
-            if not self.is_active() or monotonic() > deadline:
+            if not self.is_active() or awake_time() > deadline:
                 raise Unavailable(
                     f"the leader has not finished the poll of {app}: see `shoal git ls {app}`"
                 )

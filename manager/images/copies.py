@@ -14,6 +14,7 @@ from manager.agents.connector import AgentConnector
 from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.memory import Memory
 from shoal.common.aio.pacing import paced
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.shoal_routes import IMAGE_COPY
@@ -96,7 +97,7 @@ async def copy_image(agents: AgentConnector, node: Node, name: str) -> bool:
     """Have a node fetch an image from the others; return whether it has."""
     target = build_target(IMAGE_COPY.path(), query={"image": name})
     try:
-        async with asyncio.timeout(_COPY_SECONDS):
+        async with awake_timeout(_COPY_SECONDS):
             status, _ = await ask("POST", agents, node.id, target)
     except (ClusterError, OSError) as error:  # a timeout is an OSError
         _log.warning("image not copied", image=name, node=node.id, reason=str(error))

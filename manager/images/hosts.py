@@ -22,6 +22,7 @@ from manager.capabilities import has_capability, nodes_without_image_sharing
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View
 from shoal.common.aio.pacing import paced
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.pki.image_tickets import Instant
 from shoal.model.api.shoal_routes import (
@@ -329,6 +330,11 @@ class ImageHosts:
         nodes = (self._view.node(node) for node, at in self._failed_at.items() if at >= since)
         return sorted(n.name for n in nodes if n and n.state is NodeState.READY)
 
+    def has_slow_node(self, since: float) -> bool:
+        """Whether a query of a node that has a session has failed since a monotonic time."""
+        nodes = (self._view.node(node) for node, at in self._failed_at.items() if at >= since)
+        return any(node is not None and node.is_connected for node in nodes)
+
     def why_missing(self, reference: Reference) -> str:
         """Explain a missing image, naming unreachable nodes that may have it."""
         text = "no host of the cluster has the image"
@@ -384,7 +390,7 @@ class ImageHosts:
         if host.state is not NodeState.READY or not host.addr:
             return None
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with awake_timeout(_ANSWER_SECONDS):
                 status, body = await agent_http.get(self._agents, host.id, target)
             if status != _OK:  # also from agents of earlier versions
                 _log.debug("image not found on node", node=host.id, reason=body.decode())

@@ -1,6 +1,5 @@
 """Streams images out of the cluster's nodes as an OCI archive, and back into a node."""
 
-import asyncio
 import hashlib
 import tarfile
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Sequence
@@ -12,6 +11,7 @@ import msgspec
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from manager.images.hosts import Copy, ImageHosts
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client import Response
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.model.api.docker_routes import IMAGE_LOAD
@@ -48,6 +48,9 @@ class ImageTransfer:
 
     async def is_on_a_node(self, name: str) -> bool:
         return bool(await self._copies(name))
+
+    def has_slow_node(self, since: float) -> bool:
+        return self._hosts.has_slow_node(since)
 
     async def is_made_here(self, name: str) -> bool | None:
         if not (copies := await self._copies(name)):
@@ -157,7 +160,7 @@ async def _verified(response: Response, copy: Copy, digest: str) -> AsyncIterato
 @asynccontextmanager
 async def _in_time(copy: Copy) -> AsyncIterator[None]:
     try:
-        async with asyncio.timeout(_SILENCE_SECONDS):
+        async with awake_timeout(_SILENCE_SECONDS):
             yield
     except TimeoutError as error:
         raise Unavailable(

@@ -4,7 +4,6 @@ Managers cannot inspect images, so the leader queries an agent about a task's co
 the result in the store, every manager builds the same routes, even right after it starts.
 """
 
-import asyncio
 import contextlib
 from collections.abc import Mapping, Sequence
 from http import HTTPStatus
@@ -20,6 +19,7 @@ from manager.ingress.traefik_service import proxy_service
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import View
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.changes import Change, Create, Delete, Event, Group, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
@@ -92,7 +92,7 @@ class ExposedPortsFinder:
             return None
         path = f"/containers/{task.status.container.container_id}/json"
         try:
-            async with asyncio.timeout(_ASK_SECONDS):
+            async with awake_timeout(_ASK_SECONDS):
                 status, body = await get(self._agents, task.node_id, path)
         except (ClusterError, TimeoutError) as error:
             _log.info("exposed ports not known yet", task=task.id, reason=str(error))

@@ -14,6 +14,7 @@ from yarl import URL
 
 from manager.ingress.traefik_service import active_settings
 from manager.view import View
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
 from shoal.model.api.probes import Probe, ProbeOutcome
@@ -118,7 +119,7 @@ def _targets(view: View, service: Service) -> Iterator[ProbeTarget]:
 
 async def probe(target: ProbeTarget) -> Probe:
     try:
-        async with asyncio.timeout(_ANSWER_SECONDS):
+        async with awake_timeout(_ANSWER_SECONDS):
             outcome, detail = await _ask(target)
     except ConnectionError as error:
         outcome = ProbeOutcome.UNREACHABLE

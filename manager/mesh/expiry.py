@@ -10,7 +10,7 @@ from manager.mesh.topology import is_removed
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import View
-from shoal.common.clock import monotonic
+from shoal.common.aio.stalls import awake_time
 from shoal.model.changes import Delete, Event, Group
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import Node
@@ -40,7 +40,7 @@ class MemberExpiry:
         self._deadlines: dict[tuple[str, int], float] = {}
 
     async def reconcile(self) -> float | None:
-        now = monotonic()
+        now = awake_time()
         members = {
             (member.id, member.guard): member
             for member in self._memory.all_keyed(MeshMember)

@@ -5,6 +5,8 @@ seconds would cost more than everything else.
 """
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack
 
 import msgspec
 
@@ -12,7 +14,7 @@ from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from manager.serving import is_down
 from manager.view import View
-from shoal.common.clock import monotonic
+from shoal.common.aio.stalls import awake_time, awake_timeout
 from shoal.common.engine_http.client_request import Request
 from shoal.model.api.host_usage import USAGE_SECONDS, HostUsage
 from shoal.model.api.shoal_routes import HOST_USAGE
@@ -78,22 +80,23 @@ class HostUsages:
 
     async def _read(self, node: NodeID, target: str) -> None:
         try:
-            async with (
-                asyncio.timeout(USAGE_SECONDS) as deadline,
-                agent_client(self._agents, node).send(Request("GET", target)) as response,
-            ):
+            async with AsyncExitStack() as stack:
+                async with awake_timeout(USAGE_SECONDS):
+                    sending = agent_client(self._agents, node).send(Request("GET", target))
+                    response = await stack.enter_async_context(sending)
                 self._end_silence(node)
                 if response.status != 200:
                     self.usages.pop(node, None)
                     return
-                async for line in response.lines():
-                    deadline.reschedule(monotonic() + 2 * USAGE_SECONDS)
+                lines, seconds = response.lines(), USAGE_SECONDS
+                while line := await _next_line(lines, seconds):
+                    seconds = 2 * USAGE_SECONDS
                     self.usages[node] = msgspec.json.decode(line, type=HostUsage)
                     self._note_answer()
         except (ClusterError, OSError, msgspec.MsgspecError):
             self.silent.add(node)
-            since = self._silent_since.setdefault(node, monotonic())
-            if monotonic() - since >= _LONG_SILENCE_SECONDS:
+            since = self._silent_since.setdefault(node, awake_time())
+            if awake_time() - since >= _LONG_SILENCE_SECONDS:
                 self.long_silent.add(node)
             self._note_answer()
 
@@ -102,3 +105,8 @@ class HostUsages:
             node in self.usages or node in self.silent for node in self._hosts()
         ):
             self.have_answered.set()
+
+
+async def _next_line(lines: AsyncIterator[bytes], seconds: float) -> bytes:
+    async with awake_timeout(seconds):
+        return await anext(lines, b"")

@@ -11,6 +11,7 @@ import structlog
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.monitoring.problems.facts import TaskOutput
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.host_usage import HealthCheck
@@ -71,7 +72,7 @@ class TaskOutputs:
     async def _fetch(self, task: Task, node: NodeID, container: str) -> None:
         pause = math.inf if task.ended else _STARTING_SECONDS
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with awake_timeout(_ANSWER_SECONDS):
                 self.known[task.id] = await self._ask(task, node, container)
         except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
             _log.debug("failed to fetch task output", task=task.id, reason=str(error))

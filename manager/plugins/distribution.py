@@ -4,7 +4,6 @@ A node's description shows when it has applied an order. Until then the order is
 independently for each node and plugin.
 """
 
-import asyncio
 from collections.abc import Iterator
 from functools import partial
 from http import HTTPStatus
@@ -22,6 +21,7 @@ from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.shoal_routes import PLUGIN_COPY_INSPECT
 from shoal.model.changes import Change, Create, Delete, Group, Update
@@ -103,7 +103,7 @@ class PluginDistribution:
     ) -> bytes | None:
         target = build_target(PLUGIN_COPY_INSPECT.path(), query={"name": plugin})
         try:
-            async with asyncio.timeout(seconds):
+            async with awake_timeout(seconds):
                 status, answer = await agent_http.ask(
                     method, self._agents, node, target, content=content
                 )

@@ -17,7 +17,8 @@ from manager.reboots.requests import ended
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import managers_in
-from shoal.common.clock import Clock, monotonic
+from shoal.common.aio.stalls import awake_time, awake_timeout
+from shoal.common.clock import Clock
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, Unavailable
@@ -72,7 +73,7 @@ class RollingReboots:
         self._commit = commit
         self._tools = tools
         self._presences = Presences(memory)
-        self._began = monotonic()
+        self._began = awake_time()
         self._ordered: tuple[str, NodeID] | None = None
         self._order_error = ""
         self._order_due = 0.0
@@ -116,7 +117,7 @@ class RollingReboots:
             restarting=restarting,
             machine_obstacle=busy,
             order_error=self._order_error,
-            is_settled=monotonic() - self._began >= _NEW_LEADER_SECONDS,
+            is_settled=awake_time() - self._began >= _NEW_LEADER_SECONDS,
         )
         if changes := turns.advance(memory, queue, seen):
             await self._write(*changes)
@@ -129,18 +130,18 @@ class RollingReboots:
         if entry.phase not in (RebootPhase.WAITING, RebootPhase.MOVING):
             return ""
         due, what = self._obstacles.get(entry.node_id, (0.0, ""))
-        if monotonic() < due:
+        if awake_time() < due:
             return what
         node = self._memory.node(entry.node_id)
         if node is None or not is_up(node) or not self._checks_machine(node.id):
             return ""
         try:
-            async with asyncio.timeout(ORDER_SECONDS):
+            async with awake_timeout(ORDER_SECONDS):
                 found = await self._tools.ask_obstacle(node.id)
             what = f"a program on {entry.name}: {found}" if found else ""
         except (Unavailable, TimeoutError) as error:
             what = f"node {entry.name} to say whether it can reboot ({_reason(error)})"
-        self._obstacles = {node.id: (monotonic() + RETRY_SECONDS, what)}
+        self._obstacles = {node.id: (awake_time() + RETRY_SECONDS, what)}
         return what
 
     def _checks_machine(self, node_id: NodeID) -> bool:
@@ -166,21 +167,24 @@ class RollingReboots:
         if mark is None or mark.began_at or self._ordered == (queue.uid, entry.node_id):
             self._order_error = ""
             return
-        is_due = monotonic() >= self._order_due and self._tools.clock.now() < queue.deadline
+        is_due = awake_time() >= self._order_due and self._tools.clock.now() < queue.deadline
         if not is_due or self._memory.keyed(RollingReboot, QUEUE) != queue:
             return
         if what := turns.order_obstacle(self._memory, entry.node_id, seen):
             self._order_error = f"it waits for {what}"
             return
         try:
-            async with asyncio.timeout(ORDER_SECONDS):
+            async with awake_timeout(ORDER_SECONDS):
                 await self._tools.send_order(entry.node_id, entry.boot_id)
         except (FailedPrecondition, Unavailable, TimeoutError) as error:
             if isinstance(error, FailedPrecondition) and self._checks_machine(entry.node_id):
                 why = f"{entry.name} cannot reboot: {error}"
                 await self._stop_after_refusal(queue, entry, why)
             else:
-                self._order_error, self._order_due = _reason(error), monotonic() + RETRY_SECONDS
+                self._order_error, self._order_due = (
+                    _reason(error),
+                    awake_time() + RETRY_SECONDS,
+                )
         else:
             _log.info("reboot ordered", node=entry.name)
             was_delayed = bool(self._order_error)
@@ -208,14 +212,14 @@ class RollingReboots:
     def _unmarkings(self) -> Iterator[Change]:
         queue = self._memory.keyed(RollingReboot, QUEUE)
         marks = list(filter(self._is_left, self._memory.all_keyed(NodeShutdown)))
-        self._left_since = {m.id: self._left_since.get(m.id, monotonic()) for m in marks}
+        self._left_since = {m.id: self._left_since.get(m.id, awake_time()) for m in marks}
         for mark in marks:
             has_no_order = (
                 queue is not None
                 and mark.created_at >= queue.created_at
                 and _phase(queue, mark) in (RebootPhase.WAITING, RebootPhase.MOVING)
             )
-            if has_no_order or monotonic() - self._left_since[mark.id] >= LATE_ORDER_SECONDS:
+            if has_no_order or awake_time() - self._left_since[mark.id] >= LATE_ORDER_SECONDS:
                 yield Delete(mark)
 
     async def _write(self, *changes: Change) -> None:

@@ -4,7 +4,6 @@ It goes by labels and records, never by a Compose file. Each step can be repeate
 `ReviewApp` goes last, so a new leader finishes the work.
 """
 
-import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
@@ -23,6 +22,7 @@ from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.replication.requests import pending_request, plan_removal
 from manager.reviews.claims import ending
 from manager.view import View, awaits_take_over
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
@@ -149,7 +149,7 @@ class ReviewRemoval:
     async def _ask(self, node: Node, method: str, target: str, content: bytes = b"") -> bytes:
         request = Request(method, target, [JSON_CONTENT] if content else [], content)
         try:
-            async with asyncio.timeout(_REQUEST_SECONDS):
+            async with awake_timeout(_REQUEST_SECONDS):
                 status, body = await self._agent(node.id).fetch(request, _ANSWER_BYTES)
         except TimeoutError as error:
             raise Unavailable(f"node {node.name} did not respond") from error

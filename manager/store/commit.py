@@ -14,7 +14,6 @@ bisected until only the conflicting ones are left to decide again. If the store 
 respond, `mutation` determines whether the transaction was applied.
 """
 
-import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
@@ -38,6 +37,7 @@ from manager.store.kv import (
 )
 from manager.store.memory import Memory
 from manager.store.mutation import Mutations
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.errors import Unavailable
@@ -120,7 +120,7 @@ class Commit:
                 Put(*record) for where in entry.origins for record in groups[where].records
             )
         try:
-            async with asyncio.timeout(None if self._fence else OUTCOME_SECONDS):
+            async with awake_timeout(None if self._fence else OUTCOME_SECONDS):
                 return await write(self._mutations.txn, self._fence, prepared)
         except TimeoutError as error:
             raise OutcomeUnknown(f"no answer within {OUTCOME_SECONDS:g} s") from error

@@ -55,7 +55,8 @@ class Node:
     def __init__(self) -> None:
         self.blobs: dict[str, bytes] = {}
         self.pulled: set[str] = set()
-        self.sent_layers = 0
+        self.sent_layers = self.loads = self.silent_queries = 0
+        self.was_silent = False
         self.loads_together = asyncio.Barrier(1)
         self.port = 0
 
@@ -79,7 +80,14 @@ class Node:
     def workers_with(self, _digest):
         return []
 
+    def has_slow_node(self, _since):
+        return self.was_silent
+
     async def ask(self, _hosts, reference):
+        self.was_silent = self.silent_queries > 0
+        if self.was_silent:
+            self.silent_queries -= 1
+            return []
         digest = reference.digest
         copy = Copy(digest=digest, made_here=digest not in self.pulled, node=NODE.id)
         return [copy] if digest in self.blobs else []
@@ -92,6 +100,7 @@ class Node:
         return web.Response(body=self.blobs[request.match_info["digest"]])
 
     async def load(self, request: web.Request) -> web.Response:
+        self.loads += 1
         async with asyncio.timeout(60):
             await self.loads_together.wait()
         with tarfile.open(fileobj=io.BytesIO(await request.content.read())) as archive:
@@ -410,3 +419,15 @@ async def test_definitions_come_and_go_during_a_backup_and_its_check(tmp_path: P
                     await repository.forget_definitions(earlier)
         assert ((await backup).stored, cluster.problems()) == (1, [])
         assert verification_of(cluster.memory).passes == 1
+
+
+@pytest.mark.release
+async def test_image_of_a_slow_node_is_not_loaded_again(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr("manager.backup.images.recovery._FIRST_RETRY_SECONDS", 0.0)
+    async with running(tmp_path) as cluster:
+        node = cluster.node
+        await cluster.deploy(node.build(b"a program"), "loaded")
+        await cluster.back_up()
+        node.silent_queries = 2
+        await cluster.recover()
+        assert (node.silent_queries, node.loads) == (0, 0)

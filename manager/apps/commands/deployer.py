@@ -53,8 +53,9 @@ from manager.control.store_writer import ATTEMPTS
 from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.store.codec import encode_object
 from manager.view import View
+from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import Clock
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import current_caller
 from shoal.model.api.app_lifecycle import ScaleRequest
@@ -153,12 +154,12 @@ class Deployer:
         """Check external volumes, waiting one heartbeat for newly created ones."""
         app = await self._with_options_checked(app, refuses=True)
         wait = heartbeat_interval(self._memory.cluster()).total_seconds() + _REPORT_SECONDS
-        deadline = monotonic() + wait
+        deadline = awake_time() + wait
         while True:
             refusals, notices = missing_volumes(self._memory, app)
             if not refusals:
                 return replace(app, notices=(*app.notices, *notices))
-            if monotonic() > deadline:
+            if awake_time() > deadline:
                 raise InvalidArgument.listing(refusals)
             await asyncio.sleep(1)
 

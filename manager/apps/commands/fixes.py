@@ -31,8 +31,9 @@ from manager.control.credentials import registry_auth_of
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from manager.store.tables import tables_of
+from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import Clock
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.api.canaries import CanaryOptions
@@ -192,7 +193,7 @@ class Fixes:
 
     async def _await_writes(self, follower: Follower) -> None:
         """Return only if each of the services has its new spec."""
-        rollout, deadline = follower.rollout, monotonic() + _WRITE_SECONDS
+        rollout, deadline = follower.rollout, awake_time() + _WRITE_SECONDS
         if rollout is None or not follower.has_work:
             return
         version = self._view.keyed(AppVersion, f"{self._app}/{rollout.app_version}")
@@ -204,7 +205,7 @@ class Fixes:
         ]
         with self._view.woken_by(Service, AppRollout) as changed:
             while left := [n for n in left if not self._is_written(rollout, n, specs.get(n))]:
-                if monotonic() >= deadline:
+                if awake_time() >= deadline:
                     raise Unavailable(self._still_waiting(left))
                 await wait_for_event(changed, POLL_SECONDS)
                 changed.clear()

@@ -20,8 +20,9 @@ from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.control.wait_until import wait_until
+from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import Clock
 from shoal.model.api.app_lifecycle import RunEvent, RunRequest
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS
 from shoal.model.apps.lifecycle import OneOff
@@ -152,7 +153,7 @@ class _Watch:
     def __init__(self, operations: Operations, service: Service) -> None:
         self._memory = operations.memory
         self._service = service
-        self._unblocked_at = monotonic()
+        self._unblocked_at = awake_time()
 
     @property
     def is_placed(self) -> bool:
@@ -198,13 +199,13 @@ class _Watch:
         if task.ended:
             return trouble_of(task)
         if not task.status.err or task.status.state >= TaskState.RUNNING:
-            self._unblocked_at = monotonic()
+            self._unblocked_at = awake_time()
             return ""
         limit = ERROR_WAIT if task.status.state > TaskState.PENDING else NO_ROOM_WAIT
         return self._after(limit, task.status.err)
 
     def _after(self, limit: timedelta, error: str) -> str:
-        return error if monotonic() > self._unblocked_at + limit.total_seconds() else ""
+        return error if awake_time() > self._unblocked_at + limit.total_seconds() else ""
 
 
 def _exit_code(task: Task) -> int | None:

@@ -15,7 +15,8 @@ from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import is_stopped
-from shoal.common.clock import Clock, monotonic
+from shoal.common.aio.stalls import awake_time
+from shoal.common.clock import Clock
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
@@ -97,10 +98,10 @@ class Stop:
             if await self._operations.writer.write(partial(self._decide, service)):
                 self._has_changed = True
             limit = self._timeout or longest_stop_time(service.spec) + STOP_MARGIN
-            self._deadlines[name] = monotonic() + limit.total_seconds()
+            self._deadlines[name] = awake_time() + limit.total_seconds()
             if not self._has_stopped(name):
                 await send(_progress(service, "Stopping"))
-        seconds = min(KEEP_ALIVE_SECONDS / 2, min(self._deadlines.values()) - monotonic())
+        seconds = min(KEEP_ALIVE_SECONDS / 2, min(self._deadlines.values()) - awake_time())
         if not await wait_until(
             self._memory, lambda: any(map(self._has_stopped, self._deadlines)), seconds
         ):
@@ -108,7 +109,7 @@ class Stop:
         for name, deadline in list(self._deadlines.items()):
             if self._has_stopped(name):
                 await send(_progress(self._services[name], "Stopped", done=True))
-            elif monotonic() >= deadline:
+            elif awake_time() >= deadline:
                 self._late.append(short_name(self._services[name].spec))
             else:
                 continue

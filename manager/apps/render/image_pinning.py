@@ -21,6 +21,7 @@ from manager.apps.render.platform_notices import (
 )
 from manager.capabilities import nodes_without_image_sharing
 from manager.view import View, managers_in
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.versions import short_name
@@ -230,7 +231,7 @@ class ImagePinner:
         self, host: NodeID, path: str, headers: Mapping[str, str], kind: type[T]
     ) -> T:
         try:
-            async with asyncio.timeout(ANSWER_SECONDS):
+            async with awake_timeout(ANSWER_SECONDS):
                 status, body = await self._ask_agent(host, path, headers)
             if status != _OK:
                 raise NotFound(msgspec.json.decode(body, type=_Error).message)

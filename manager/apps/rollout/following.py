@@ -31,8 +31,8 @@ from manager.apps.volumes.image_volumes import image_volume_notices
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
+from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.https import await_certificates, certificate_row
 from shoal.common.deploy_checks.interfaces import Display
 from shoal.common.engine_http.callers import current_caller
@@ -149,18 +149,18 @@ class Follower:
         return replace(verdict, is_verified=self.email in ("", check.email))
 
     async def _follow(self, send: Send) -> RolloutResult:
-        lines, answered_at = ProgressLines(send), monotonic()
+        lines, answered_at = ProgressLines(send), awake_time()
         with self._memory.woken_by(AppRollout, Canary, Service, Task) as changed:
             while True:
                 changed.clear()
                 try:
                     await self._operations.barrier.wait()
                 except Unavailable:
-                    if monotonic() > answered_at + STORE_SECONDS:
+                    if awake_time() > answered_at + STORE_SECONDS:
                         raise
                     await send(DeployEvent())
                 else:
-                    answered_at = monotonic()
+                    answered_at = awake_time()
                     if (result := await self._look(lines, send)) is not None:
                         return result
                 await asyncio.sleep(REST_SECONDS)

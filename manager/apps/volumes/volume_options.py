@@ -16,6 +16,7 @@ import msgspec
 from manager.agents.node_queries import AskAgent
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
+from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.versions import app_of
 from shoal.model.container import DriverConfig, Mount
 from shoal.model.errors import ClusterError
@@ -107,7 +108,7 @@ async def _volumes_of(
     patterns = [f"^{re.escape(each.source.partition('{{')[0])}" for each in declared]
     found: list[_Volume] = []
     try:
-        async with asyncio.timeout(_ANSWER_SECONDS):
+        async with awake_timeout(_ANSWER_SECONDS):
             for start in range(0, len(patterns), _NAMES_IN_A_REQUEST):
                 names = {"name": patterns[start : start + _NAMES_IN_A_REQUEST]}
                 query = urlencode({"filters": msgspec.json.encode(names)})

@@ -9,6 +9,10 @@ class NodeImages(Protocol):
 
     async def is_on_a_node(self, name: str) -> bool: ...
 
+    def has_slow_node(self, since: float) -> bool:
+        """Whether a live node has failed to respond since a monotonic time."""
+        ...
+
     async def is_made_here(self, name: str) -> bool | None:
         """Whether an image is in no known registry; None if no node has it."""
         ...

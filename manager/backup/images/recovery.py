@@ -16,6 +16,7 @@ from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
 from manager.store.keyed_changes import put
 from manager.store.memory import Memory
+from shoal.common.aio.stalls import awake_time
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock, monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
@@ -29,7 +30,9 @@ _log = structlog.get_logger(__name__)
 CHECK_SECONDS = 60.0
 _FIRST_RETRY_SECONDS, _LAST_RETRY_SECONDS = 5.0, 600.0
 """The pause doubles, because each attempt may download all images again."""
-_LOADS_AT_ONCE = 3
+_LOADS_AT_ONCE = _QUERIES_AT_ONCE = 3
+_SLOW_NODE_SECONDS = 30.0
+"""How long to ask again for an image that a node may have although it does not respond."""
 _LATE_REJECTIONS, _REJECTION_SECONDS = timedelta(minutes=5), 2.0
 """A task that began before its image was back may still be waiting for a registry."""
 
@@ -86,9 +89,7 @@ class ImageRecovery:
 
     async def _recover(self, images: Sequence[NeededImage]) -> dict[str, str]:
         """Load the images that no node has; return the errors by app."""
-        async with asyncio.TaskGroup() as group:
-            asked = [group.create_task(self._nodes.is_on_a_node(i.name)) for i in images]
-        lost = [image for image, task in zip(images, asked, strict=True) if not task.result()]
+        lost = await self._lost(images)
         if not lost or (source := self._storages.scheduled()) is None:
             return {}
         try:
@@ -96,6 +97,27 @@ class ImageRecovery:
                 return await self._fetch_all(repositories.images(), lost)
         except ClusterError as error:
             return {image.owner: str(error) for image in lost}
+
+    async def _lost(self, images: Sequence[NeededImage]) -> Sequence[NeededImage]:
+        """Return the images that no node has. Loading others would burden a slow node more."""
+        turns, patience_ends = (
+            asyncio.Semaphore(_QUERIES_AT_ONCE),
+            awake_time() + _SLOW_NODE_SECONDS,
+        )
+
+        async def is_lost(image: NeededImage) -> bool:
+            async with turns:
+                return not await self._nodes.is_on_a_node(image.name)
+
+        while True:
+            asked_at = monotonic()
+            async with asyncio.TaskGroup() as group:
+                asked = [(image, group.create_task(is_lost(image))) for image in images]
+            images = [image for image, task in asked if task.result()]
+            is_unsure = bool(images) and self._nodes.has_slow_node(asked_at)
+            if not is_unsure or awake_time() >= patience_ends:
+                return images
+            await asyncio.sleep(_FIRST_RETRY_SECONDS)
 
     async def _fetch_all(
         self, repository: ImageRepository, lost: Sequence[NeededImage]

@@ -3,7 +3,6 @@
 A job lasts as long as its request: cancelling a call stops the job, and the node cleans up.
 """
 
-import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
@@ -18,6 +17,7 @@ from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.backup.restic import Snapshot
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import Request
@@ -60,7 +60,7 @@ class StagedRestore:
         """
         request = Request("POST", shoal_routes.JOB_SWAP.path(id=self._id))
         try:
-            async with asyncio.timeout(_SWAP_SECONDS):
+            async with awake_timeout(_SWAP_SECONDS):
                 await self._client.fetch_json(request)
         except TimeoutError as error:
             raise Unavailable(

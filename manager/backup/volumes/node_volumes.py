@@ -1,6 +1,5 @@
 """Asks a node about one of its volumes, or has it create an empty one."""
 
-import asyncio
 from collections.abc import Mapping
 from datetime import datetime
 from typing import TypeVar
@@ -9,6 +8,7 @@ import msgspec
 
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
+from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
 from shoal.model.api.shoal_routes import VOLUME_STATUS
 from shoal.model.api.volume_transfer import VolumeUse
@@ -56,7 +56,7 @@ class NodeVolumes:
 
     async def _ask(self, node: NodeID, hostname: str, request: Request, kind: type[T]) -> T:
         try:
-            async with asyncio.timeout(_SECONDS):
+            async with awake_timeout(_SECONDS):
                 answer = await agent_client(self._agents, node).fetch_json(request)
             return msgspec.convert(answer, kind)
         except TimeoutError as error:

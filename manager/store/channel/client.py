@@ -7,6 +7,7 @@ from pathlib import Path
 
 from manager.store.channel.connection import CallFailed, Connection, Stream
 from manager.store.channel.frames import header_block
+from shoal.common.aio.stalls import AwakeTimer, awake_timeout
 from shoal.common.aio.unix_connections import connect_unix
 
 CONNECT_SECONDS = 5.0
@@ -30,7 +31,7 @@ class Channel:
         """Make a unary call, with a timeout of `seconds`."""
         connection = await self._connection()
         stream = connection.open(_headers(method, metadata), request, is_only=True)
-        deadline = connection.loop.call_later(seconds, stream.close, "no answer in time")
+        deadline = AwakeTimer(seconds, lambda: stream.close("no answer in time"))
         try:
             return await stream.result()
         finally:
@@ -54,7 +55,7 @@ class Channel:
         # a refused connection fails immediately, and callers may retry in a loop
         await asyncio.sleep(0)
         try:
-            async with asyncio.timeout(CONNECT_SECONDS), self._connecting:
+            async with awake_timeout(CONNECT_SECONDS), self._connecting:
                 return await self._connect()
         except OSError as error:
             reason = f"failed to connect to {self.socket}: {error.strerror or 'no answer'}"

@@ -10,7 +10,7 @@ import asyncio
 import math
 import time
 from bisect import bisect_right
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from contextvars import ContextVar
 
@@ -110,31 +110,48 @@ def stalled_since(start: float) -> float:
     return watch.stalls.since(start) if watch is not None else 0.0
 
 
+def waited_seconds() -> float:
+    """Return this process's `StallWatch.waited`."""
+    watch = _WATCH.get()
+    return watch.waited if watch is not None else 0.0
+
+
 def awake_time() -> float:
     """Like `monotonic`, but it stands still while this process stalls."""
     return monotonic() - stalled_since(-math.inf)
 
 
-def awake_timeout(seconds: float) -> AbstractAsyncContextManager[object]:
+def awake_timeout(seconds: float | None) -> AbstractAsyncContextManager[object]:
     """Like `asyncio.timeout`, but this process's stalls do not count."""
-    return asyncio.timeout(seconds) if _WATCH.get() is None else _awake_timeout(seconds)
+    if seconds is None or _WATCH.get() is None:
+        return asyncio.timeout(seconds)
+    return _awake_timeout(seconds)
 
 
 @asynccontextmanager
 async def _awake_timeout(seconds: float) -> AsyncIterator[None]:
-    loop, start = asyncio.get_running_loop(), monotonic()
-
-    def check() -> None:
-        nonlocal timer
-        due = start + seconds + stalled_since(start)
-        if due > timer.when():
-            timer = loop.call_at(due, check)
-        else:
-            limit.reschedule(due)
-
     async with asyncio.timeout(None) as limit:
-        timer = loop.call_at(start + seconds, check)
+        timer = AwakeTimer(seconds, lambda: limit.reschedule(monotonic()))
         try:
             yield
         finally:
             timer.cancel()
+
+
+class AwakeTimer:
+    """Like `call_later`, but this process's stalls do not count."""
+
+    def __init__(self, seconds: float, callback: Callable[[], object]) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._start, self._seconds, self._callback = self._loop.time(), seconds, callback
+        self._timer = self._loop.call_at(self._start + seconds, self._check)
+
+    def cancel(self) -> None:
+        self._timer.cancel()
+
+    def _check(self) -> None:
+        due = self._start + self._seconds + stalled_since(self._start)
+        if due > self._timer.when():
+            self._timer = self._loop.call_at(due, self._check)
+        else:
+            self._callback()

@@ -15,6 +15,7 @@ from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client import Client, NoResponse, RequestUnread, Response, Streams
 from shoal.common.engine_http.client_request import Header, Request
+from shoal.common.engine_http.idle_connection import IdleConnection
 from shoal.common.linux.process_memory import limit_read_size
 from shoal.model.errors import Unavailable
 
@@ -24,7 +25,6 @@ LOCAL_API = "the API of this host"
 LOCAL_MANAGER = "the manager of this host"
 _START_SECONDS = 5.0
 _RETRY_SECONDS = 0.05
-_IDLE_SECONDS = 15.0  # the CLI's socket may lead to a remote host, through a NAT
 
 
 class UnixClient(Client):
@@ -48,7 +48,7 @@ class UnixClient(Client):
         self._path = path
         self._wait_seconds = wait_seconds
         self._max_idle = max_idle
-        self._idle: list[_IdleConnection] = []
+        self._idle: list[IdleConnection] = []
 
     def stop_waiting(self) -> None:
         """Stop waiting for the server to start, in current and future requests."""
@@ -105,34 +105,8 @@ class UnixClient(Client):
         is_reusable = response.keeps_connection and exchange.is_reusable
         if not is_reusable or len(self._idle) >= self._max_idle:
             return False
-        self._idle.append(_IdleConnection((exchange.reader, exchange.writer)))
+        self._idle.append(IdleConnection((exchange.reader, exchange.writer)))
         return True
-
-
-class _IdleConnection(asyncio.Protocol):
-    """Watches a connection between requests; closes it if the server sends data or closes."""
-
-    def __init__(self, streams: Streams) -> None:
-        self._streams = streams
-        self._transport = streams[1].transport
-        self._protocol = self._transport.get_protocol()
-        self._expires = monotonic() + _IDLE_SECONDS
-        self._transport.set_protocol(self)
-
-    def resume(self) -> Streams | None:
-        """Return the connection for the next request; None if it is stale."""
-        if self._transport.is_closing() or monotonic() >= self._expires:
-            self.close()
-            return None
-        self._transport.set_protocol(self._protocol)
-        return self._streams
-
-    def close(self) -> None:
-        self._transport.close()
-
-    @override
-    def data_received(self, data: bytes) -> None:
-        self.close()
 
 
 class NoAnswer(Unavailable):

@@ -294,3 +294,16 @@ async def test_job_starts_once_per_key_and_can_be_cancelled() -> None:
         lab.start(step)
         await asyncio.sleep(10)
         assert events == ["started", "stopped"]
+
+
+@pytest.mark.parametrize(("is_overloaded", "pauses"), [(False, [0, 0]), (True, [2, 2])])
+async def test_overloaded_leader_staggers_the_controllers_that_can_wait(
+    is_overloaded: bool, pauses: list[int]
+) -> None:
+    async with running() as lab:
+        rows = [lab.row(idle, Scope.LEADER, can_wait=waits) for waits in (True, True, False)]
+        lab.group.start(lab.runner.run(rows), name="runner")
+        lead = lab.runner.lead(await lab.elect(), 0.0, is_overloaded=is_overloaded)
+        lab.group.start(lead, name="lead")
+        await asyncio.sleep(10)
+        assert lab.pauses == pauses

@@ -15,6 +15,7 @@ from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.aio.stalls import watching_stalls
 from shoal.common.random_values import SeededIds
 from shoal.model.assignment import Stamp
 from shoal.model.changes import Create, Group
@@ -22,6 +23,7 @@ from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import Cluster, Node, NodeReport
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
+from tests.stalls import stall
 from tests.unit.manager.dispatcher.simulated_managers import Agent, until, world
 from tests.unit.shoal.common.trusted import FixedClock
 
@@ -206,3 +208,32 @@ async def test_manager_without_leader_sends_no_older_stamp() -> None:
         await until(lambda: bool(agent.stamps))
         assert made.managers["m1"].memory.epoch == 0
         assert agent.stamps[0] >= agent.applied
+
+
+async def test_long_lease_outlasts_a_stall_and_is_exchanged_once_the_manager_is_calm() -> None:
+    etcd, ttl, lost = SimulatedEtcd(random.Random(1)), Mock(return_value=20), Mock()
+    lease = ManagerLease(etcd.client(), random.Random(1), ttl)
+    lease.on_loss(lost)
+    async with stoppable_group() as group:
+        group.start(lease.run(), name="lease")
+        await asyncio.sleep(1)
+        long = lease.lease
+        stall(10)
+        await asyncio.sleep(30)
+        assert (lease.lease, lost.called) == (long, False)
+        ttl.return_value = 3
+        await asyncio.sleep(11)
+        assert (etcd.lease_time_to_live(lease.lease).granted, lost.call_count) == (3, 1)
+        assert etcd.lease_time_to_live(long).remaining, "its keys stay while agents reconnect"
+        group.stop()
+
+
+async def test_stall_of_the_manager_is_no_silence_of_the_agent() -> None:
+    with watching_stalls():
+        async with running() as lab:
+            session = await lab.sessions.register(NODE, NodeReport(), NEVER)
+            session.set_heartbeat(1.0)
+            stall(2.2)
+            assert lab.sessions.seconds_until_silent(session) > 1
+            await asyncio.sleep(2.2)
+            assert lab.sessions.seconds_until_silent(session) <= 0

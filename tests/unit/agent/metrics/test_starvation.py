@@ -1,0 +1,40 @@
+"""A host is starved if the agent's timers are late much of the time, not after one pause."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from agent.metrics.starvation import report_starvation
+from shoal.common.aio.background_loops import stoppable_group
+from shoal.common.aio.stalls import waited_seconds, watching_stalls
+from shoal.common.clock import monotonic
+from shoal.common.host.host_problems import HostProblems
+from tests.stalls import stall
+
+
+async def run_for(seconds: float, *, runs: float, waits: float) -> None:
+    end = monotonic() + seconds
+    while monotonic() < end:
+        await asyncio.sleep(runs)
+        stall(waits)
+
+
+@pytest.mark.looptime
+async def test_starved_host_is_reported_within_a_minute_until_it_recovers(
+    tmp_path: Path,
+) -> None:
+    problems = HostProblems(tmp_path)
+    with watching_stalls():
+        async with stoppable_group() as group:
+            group.start(report_starvation(problems, waited_seconds), name="starvation")
+            await run_for(60, runs=0.1, waits=0.02)
+            assert problems.all() == (), "merely busy"
+            await run_for(1, runs=1, waits=600)
+            await asyncio.sleep(10)
+            assert problems.all() == (), "paused once"
+            await run_for(55, runs=0.02, waits=0.17)
+            assert [problem.id for problem in problems.all()] == ["cpu/starved"]
+            await asyncio.sleep(45)
+            assert problems.all() == ()
+            group.stop()
