@@ -1,7 +1,7 @@
 """Serves this host's charts, and starts the background work that collects metrics."""
 
 import random
-from collections.abc import Coroutine
+from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import Any
 
@@ -49,7 +49,7 @@ def observe_host(
         MetricsHandler(recorder.meter, manager, hostname),
         LogSearchHandler(engine, hostname),
     )
-    loops = {
+    loops: dict[str, Callable[[], Awaitable[None]]] = {
         "charts": recorder.run,
         "log archive": engine.log_archive.run,
         "recent activity": activity.run,
