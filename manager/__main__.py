@@ -224,6 +224,7 @@ class Manager:
             reports,
             is_healthy=self._in_store,
             has_peers=member_api.has_peers,
+            unreadable=lambda: self._manager.parts.memory.unreadable if self._manager else "",
         )
         try:
             async with asyncio.TaskGroup() as group:

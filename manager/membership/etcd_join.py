@@ -156,13 +156,15 @@ async def join_store(
     """Join, or resume an earlier attempt; return once this etcd member is a voter.
 
     Raises:
-        StoreDamaged: this host is a member, but its data is gone.
+        StoreDamaged: this host is a member, but its data or its data key is gone.
     """
     if not member.has_data and (await member.process()).etcd_argv:
         raise _missing_data(member)
     if not files.has_tls:
         await member_api.fetch_etcd_certificate()
-    if member.has_data and _has_key(files):
+    if member.has_data and not _has_key(files):
+        await _require_former_member(member, member_api)
+    elif member.has_data:
         status = await _start(member, report)
         if not status.is_learner:
             return
@@ -176,6 +178,16 @@ async def join_store(
         await member.join(member_api, report)
     except AlreadyExists as error:
         raise _missing_data(member, f", and {error}") from error
+
+
+async def _require_former_member(member: EtcdMember, member_api: MemberAPI) -> None:
+    """Joining brings a missing data key, but deletes the data, which may be the only copy."""
+    try:
+        is_member = await member_api.has_member(member.url)
+    except Unavailable as error:
+        raise Unavailable(f"the data key is missing, and {error}") from error
+    if is_member:
+        raise StoreDamaged("The key that decrypts its secrets is missing")
 
 
 def _missing_data(member: EtcdMember, more: str = "") -> StoreDamaged:

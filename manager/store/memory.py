@@ -22,7 +22,7 @@ from manager.store.unknown_fields import with_unknown_fields
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.changes import Event
-from shoal.model.errors import Unavailable
+from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import (
     Applied,
@@ -113,6 +113,8 @@ class Memory(Tables):
         self.leader_runs_shutdowns = False
         self._usages: dict[NodeID, StoreUsage] = {}
         self._waiting: list[tuple[int, asyncio.Future[None]]] = []
+        self.unreadable = ""
+        """Why the last record could not be decoded; empty if it could."""
         self.audit_revision = 0
         """The last revision that may have changed the audit log, which is not kept in memory.
         """
@@ -269,7 +271,7 @@ class Memory(Tables):
         if entry.value is None:
             self._parts.pop(entry.key, None)
         else:
-            record: object = decode(entry.value, kind)
+            record = self._decoded(entry.key, entry.value, kind)
             raw = b"" if encode(record) == entry.value else entry.value
             self._parts[entry.key] = Part(record, entry.mod_revision, raw)
         match table:
@@ -289,6 +291,14 @@ class Memory(Tables):
                 obj = self._single_key_object(entry.key)
                 identity = obj.id if obj is not None else identity or self._cluster_id()
                 return self._replace(identity, obj)
+
+    def _decoded(self, key: str, value: bytes, kind: type) -> object:
+        self.unreadable = ""
+        try:
+            return decode(value, kind)
+        except (Internal, UnicodeError) as error:
+            self.unreadable = f"{key}: {error}"
+            raise
 
     def _single_key_object(self, key: str) -> Any:
         part = self._parts.get(key)

@@ -11,6 +11,8 @@ DAMAGED = f"{OF_STORE}damaged"
 """The copy is proven to be damaged. It is not used until it has been replaced."""
 COPIES_DIFFER = f"{OF_STORE}copies-differ"
 """The managers' copies differ, and no majority says which one is right."""
+UNREADABLE = f"{OF_STORE}unreadable"
+"""etcd works, but the manager cannot decode a record. That alone does not prove damage."""
 UNAVAILABLE = f"{OF_STORE}unavailable"
 """etcd does not work, although it does not crash and the quorum is not to blame."""
 ETCD_CRASHES = "daemon/etcd"
@@ -21,14 +23,16 @@ STORE_DOWN = (f"{NOTE}store", "down")
 
 
 def store_outage(problems: Iterable[HostProblem]) -> HostProblem | None:
-    """Return the problem that keeps a host's etcd from voting."""
+    """Return the problem that keeps a host's manager out of the store."""
     by_id = {problem.id: problem for problem in problems}
-    return by_id.get(DAMAGED) or by_id.get(ETCD_CRASHES) or by_id.get(UNAVAILABLE)
+    return next(
+        filter(None, map(by_id.get, (DAMAGED, UNREADABLE, ETCD_CRASHES, UNAVAILABLE))), None
+    )
 
 
 def store_damage(problems: Iterable[HostProblem]) -> str:
-    """Return why a host's copy is damaged, and what follows; "" if that is not proven."""
-    return next((problem.reason for problem in problems if problem.id == DAMAGED), "")
+    """Return why a host's copy cannot be used, and what follows; "" if it can."""
+    return next((p.reason for p in problems if p.id in (DAMAGED, UNREADABLE)), "")
 
 
 def is_store_down(node: Node) -> bool:

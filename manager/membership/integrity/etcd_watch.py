@@ -13,7 +13,7 @@ from manager.store.kv import KV
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.store_health import UNAVAILABLE, store_outage
+from shoal.model.store_health import UNAVAILABLE, UNREADABLE, store_outage
 
 _log = structlog.get_logger(__name__)
 
@@ -26,7 +26,11 @@ UNAVAILABLE_SECONDS = 15.0
 
 
 class EtcdWatch:
-    """Watches this host's etcd while `is_healthy()` is false."""
+    """Watches this host's etcd while `is_healthy()` is false.
+
+    Args:
+        unreadable: returns why the manager cannot load a record of the store, or "".
+    """
 
     def __init__(
         self,
@@ -37,6 +41,7 @@ class EtcdWatch:
         *,
         is_healthy: Callable[[], bool],
         has_peers: Callable[[], bool],
+        unreadable: Callable[[], str],
     ) -> None:
         self._member = member
         self._kv = kv
@@ -44,12 +49,14 @@ class EtcdWatch:
         self._reports = reports
         self._is_healthy = is_healthy
         self._has_peers = has_peers
+        self._unreadable = unreadable
 
     async def run(self) -> NoReturn:
         """Watch until cancelled; raises `StoreDamaged`."""
         while True:
             await self._watch_outage()
-            await asyncio.to_thread(self._reports.end, UNAVAILABLE)
+            for ended in (UNAVAILABLE, UNREADABLE):
+                await asyncio.to_thread(self._reports.end, ended)
             while True:
                 await asyncio.sleep(CHECK_SECONDS)
                 if self._is_out():
@@ -75,7 +82,9 @@ class EtcdWatch:
             symptom = "It does not keep running" if has_exited else await self._symptom()
             since = (monotonic() if since is None else since) if symptom else None
             is_lasting = since is not None and monotonic() - since >= UNAVAILABLE_SECONDS
-            if is_lasting or not symptom:
+            if cause := self._unreadable():
+                await asyncio.to_thread(self._reports.report, problems.unreadable_record(cause))
+            elif is_lasting or not symptom:
                 await asyncio.to_thread(self._report, symptom)
             pause = CRASH_CHECK_SECONDS if has_exited and crashes < CRASHES else CHECK_SECONDS
 

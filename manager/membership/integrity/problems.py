@@ -4,7 +4,7 @@ from manager.membership.integrity.comparison import Comparison
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.api.quorum import RECOVER_COMMAND, RESTORE_COMMAND, RESTORE_LOSES
-from shoal.model.store_health import COPIES_DIFFER, DAMAGED, UNAVAILABLE
+from shoal.model.store_health import COPIES_DIFFER, DAMAGED, UNAVAILABLE, UNREADABLE
 
 CHECK_HARDWARE = Remedy(label="Look for errors of the disk or memory", command="sudo dmesg")
 _LOG = Remedy(label="Read etcd's errors", command="journalctl -u shoal")
@@ -86,6 +86,19 @@ def copies_differ(hostname: str, found: Comparison) -> HostProblem:
         " which is damaged. They keep serving, so answers and backups may be wrong. No manager"
         " can join. Nothing was deleted.",
         remedies=tuple(remedies),
+    )
+
+
+def unreadable_record(cause: str) -> HostProblem:
+    """No majority has outvoted the copy, so it is the only one, or the others are the same."""
+    return HostProblem(
+        id=UNREADABLE,
+        kind=ProblemKind.QUORUM_AT_RISK,
+        severity=Severity.CRITICAL,
+        title="The manager cannot load the store",
+        reason=f"A record is damaged, or this version of Shoal cannot read it: {cause}. Running"
+        " containers keep running. Nothing was deleted.",
+        remedies=(_restore("Unless this began with a change of version, restore a backup"),),
     )
 
 

@@ -133,7 +133,8 @@ class Repair:
     async def _try_to_remove(self, cause: str) -> HostProblem | None:
         if not self._has_peers():
             return problems.only_copy(cause)
-        if len(recent := await asyncio.to_thread(self._recent_repairs)) >= MAX_REPAIRS:
+        recent = await asyncio.to_thread(self._recent_repairs, monotonic())
+        if len(recent) >= MAX_REPAIRS:
             why = f"it was replaced {len(recent)} times in an hour, so the host may be failing"
             return problems.being_replaced(cause, why)
         try:
@@ -159,12 +160,12 @@ class Repair:
         damage = DamagedFile(data, f"it was this manager's copy of the store. {cause}")
         return files.set_aside(damage, effect, (problems.CHECK_HARDWARE,))
 
-    def _recent_repairs(self) -> list[float]:
+    def _recent_repairs(self, now: float) -> list[float]:
         try:
             times = read_json(self._times_file, list[float])
         except (FileNotFoundError, DamagedFile):
             return []
-        return [time for time in times if 0 <= monotonic() - time < REPAIRS_SECONDS]
+        return [time for time in times if 0 <= now - time < REPAIRS_SECONDS]
 
     def _read(self) -> _Record | None:
         try:

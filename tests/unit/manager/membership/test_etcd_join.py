@@ -13,14 +13,16 @@ from manager.membership.etcd_join import (
     STANDING_SECONDS,
     MemberRemoved,
     RemoteMemberAPI,
+    join_store,
     watch_for_removal,
 )
 from manager.membership.etcd_member import AddedLearner, EtcdMember
+from manager.membership.integrity.repair import StoreDamaged
 from manager.membership.secret_files import ManagerFiles
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import Pids, Reply
 from shoal.common.pki.identity import Identity
-from shoal.model.errors import ClusterError, PermissionDenied, Unavailable
+from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import ClusterID, NodeID
 from tests.doubles.simulated_store import SimulatedEtcd
 
@@ -97,3 +99,16 @@ async def test_manager_does_not_query_itself(tmp_path: Path) -> None:
     )
     with pytest.raises(Unavailable, match="no manager's address is known"):
         await others.has_member("https://127.0.0.1:2384")
+
+
+@pytest.mark.parametrize(
+    ("answer", "error"), [(Unavailable("no quorum"), "key is missing"), (True, "its secrets")]
+)
+async def test_member_without_its_data_key_keeps_its_data(
+    tmp_path: Path, answer, error
+) -> None:
+    others, files = Others(answer), Mock(ManagerFiles)
+    files.data_key.side_effect = NotFound("no key")
+    with pytest.raises(Unavailable, match=error) as raised:
+        await join_store(member(tmp_path, others, data=True), others, files, print)
+    assert isinstance(raised.value, StoreDamaged) == (answer is True)

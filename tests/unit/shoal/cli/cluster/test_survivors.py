@@ -71,3 +71,20 @@ def test_choice_of_an_older_or_a_lost_manager_is_pointed_out() -> None:
     assert "The state of m2 is newer." in consequences(choose(views, "m1"))
     with pytest.raises(ClusterError, match="that are left: m1, m2"):
         choose(views, "m3")
+
+
+DAMAGED = StoreState(commit=99, damage="Page 3 is invalid.")
+
+
+@pytest.mark.parametrize("has_mesh", [False, True])
+def test_intact_copy_wins_over_a_newer_damaged_one(has_mesh: bool) -> None:
+    plan = choose({"m1": view(2, has_mesh=has_mesh, m1=7, m2=DAMAGED)})
+    assert (plan.kept.name, names(plan.others)) == ("m1", ["m2"])
+    assert "The copy of the store is damaged on m2." in consequences(plan)
+
+
+@pytest.mark.parametrize(("size", "first_step"), [(1, "Restore a"), (2, "Start m2 if you can")])
+def test_without_an_intact_copy_the_restore_is_advised(size: int, first_step: str) -> None:
+    with pytest.raises(ClusterError, match=f"m1: Page 3 is invalid. {first_step}") as raised:
+        choose({"m1": view(size, m1=DAMAGED)})
+    assert "`shoal restore --force BACKUP`; every change" in str(raised.value)
