@@ -23,6 +23,7 @@ from agent.images.other_hosts import LastCopies
 from agent.images.project_files import unpacked_files
 from agent.images.registry.endpoints import NO_PEERS, Endpoint, Peers
 from agent.images.store import ImageStore
+from agent.images.suspects import Suspect
 from proto import images_pb2, images_pb2_grpc
 from shoal.common.cluster.rpc import UnaryMethod
 from shoal.common.pki.certificates import Role
@@ -137,6 +138,10 @@ class NodeImages:
     def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
         return unpacked_files(self._images, name)
 
+    def task_failed(self, suspect: Suspect) -> Sequence[Path]:
+        self._images.suspects.task_failed(suspect)
+        return self._images.lost_blobs(suspect.image_id)
+
     async def pull(
         self,
         name: str,
@@ -181,12 +186,14 @@ class NodeImages:
         progress: Callable[[Progress], None],
     ) -> Image:
         if is_uploaded(name):
-            return await self._pull_uploaded(name, progress)
+            return await self._pull_from_nodes(name, progress)
         holders = await self._find_holders(name)
         if not holders.peers.endpoints:
             try:
                 peers = Peers(find_layers=self._find_layers)
-                return await self._images.pull(name, auth, platform, progress, peers)
+                return await self._images.pull(
+                    name, auth, platform, progress, peers, verify=False
+                )
             except PermissionDenied:
                 raise
             except ClusterError as error:
@@ -194,13 +201,24 @@ class NodeImages:
                 raise kind(f"{error}{holders.hint}") from error
         reference = parse_reference(name).tagged()
         pinned = replace(reference, digest=holders.digest).full
-        image = await self._images.pull(pinned, auth, platform, progress, holders.peers)
+        image = await self._images.pull(
+            pinned, auth, platform, progress, holders.peers, verify=False
+        )
         if reference.digest is None:
             await self._images.tag(image.id, reference.full, Origin.PEER)
         return image
 
-    async def _pull_uploaded(self, name: str, progress: Callable[[Progress], None]) -> Image:
-        """Pull uploaded project files from other nodes; no registry has them."""
+    async def restore(
+        self, name: str, auth: RegistryAuth | None, *, is_published: bool
+    ) -> None:
+        """Pull `NAME@DIGEST` although this host has the image, to get its lost blobs."""
+        if is_published:
+            await self._pull(name, auth, None, lambda _: None)
+        else:
+            await self._pull_from_nodes(name, lambda _: None)
+
+    async def _pull_from_nodes(self, name: str, progress: Callable[[Progress], None]) -> Image:
+        """Pull an image that no registry has, such as uploaded project files."""
         try:
             holders = await self._ask_for_holders(name)
         except FailedPrecondition as error:
@@ -208,7 +226,7 @@ class NodeImages:
         if not holders.peers.endpoints:
             raise Unavailable(holders.hint.removeprefix("; "))
         peers = replace(holders.peers, made_here=True)
-        return await self._images.pull(name, None, None, progress, peers)
+        return await self._images.pull(name, None, None, progress, peers, verify=False)
 
     async def describe(self, name: str) -> RemoteDescriptor | None:
         """Describe an image that other nodes have; None if a registry must be queried."""

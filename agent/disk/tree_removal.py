@@ -33,6 +33,14 @@ def remove_tree(directory: Path) -> None:
             raise OSError(f"cannot remove {directory}: {done.output[-500:]}") from None
 
 
+def remove_path(path: Path) -> None:
+    """Remove a file if it exists, or the directory that damage has put in its place."""
+    try:
+        path.unlink(missing_ok=True)
+    except IsADirectoryError:
+        remove_tree(path)
+
+
 def remove_tree_if_possible(directory: Path) -> None:
     """Remove as much of a directory as can be removed."""
     with contextlib.suppress(OSError):

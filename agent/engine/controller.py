@@ -13,6 +13,7 @@ from agent.engine import connection_draining, lifecycle_hooks, sidecars, task_vo
 from agent.engine.container import Container
 from agent.engine.container_update import ContainerUpdate
 from agent.engine.engine import Engine
+from agent.engine.image_failures import ImageFailures
 from agent.engine.port_wait import PortWait
 from agent.engine.records import MountPoint
 from agent.engine.slow_starts import SlowStarts
@@ -67,7 +68,7 @@ class EngineControllers:
         self._secrets_and_configs = secrets_and_configs
 
     def make(self, task: AssignedTask) -> "EngineController":
-        return EngineController(
+        controller = EngineController(
             self._engine,
             self._images,
             self._credentials,
@@ -76,6 +77,8 @@ class EngineControllers:
             assignments=self._assignments,
             slow_starts=self._slow_starts,
         )
+        controller.failures.on_failure = self._images.task_failed
+        return controller
 
     def owned(self) -> Iterable[TaskID]:
         return [TaskID(c.record.owner) for c in self._engine.registry if c.record.owner]
@@ -95,6 +98,7 @@ class EngineController:
         assignments: Callable[[], Assignments],
         slow_starts: SlowStarts,
     ) -> None:
+        self.failures = ImageFailures(lambda: credentials.of(task.id))
         self._assignments = assignments
         self._slow_starts = slow_starts
         self._engine = engine
@@ -131,6 +135,10 @@ class EngineController:
 
     async def start(self) -> None:
         container = self._existing_container()
+        with self.failures.counted(container, self._task.container.image):
+            await self._start(container)
+
+    async def _start(self, container: Container) -> None:
         if container.state.started_at is not None and not _is_running(container):
             # It has already run, but the host crashed before that was journaled. A task runs
             # only once.
@@ -194,6 +202,10 @@ class EngineController:
 
     async def wait(self) -> bool:
         container = self._existing_container()
+        with self.failures.counted(container, self._task.container.image):
+            return await self._wait(container)
+
+    async def _wait(self, container: Container) -> bool:
         started_at = container.state.started_at
         await self._post_start(container)  # runs again if a user has restarted the container
         while _is_running(container):

@@ -1,6 +1,6 @@
 """Fetches a task's images: its own, mounted images and volume seeds."""
 
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Protocol
@@ -8,6 +8,7 @@ from typing import Protocol
 from agent.engine.trusted_images import TrustPolicy, check_images
 from agent.images.image import Image, Progress
 from agent.images.progress import PullProgress, run_concurrently
+from agent.images.suspects import Suspect
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.container import ContainerCreate
@@ -29,6 +30,10 @@ class ImagePuller(TrustPolicy, Protocol):
 
     def unpacked_files(self, name: str) -> AbstractAsyncContextManager[Path]:
         """Yield the path of the project files in an uploaded image."""
+        ...
+
+    def task_failed(self, suspect: Suspect) -> Sequence[Path]:
+        """Count a failure against an image, and return the files that it is known to lack."""
         ...
 
 

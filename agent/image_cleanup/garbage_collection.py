@@ -50,7 +50,7 @@ def removable_images(
         image
         for image in images
         if (image.is_in_registry or not image.repo_tags)
-        and not image.is_origin_guessed
+        and not (image.is_origin_guessed or image.is_recovered)
         and not is_used(image)
         and pulled_at[image.id] <= now - MIN_AGE
     ]

@@ -61,6 +61,5 @@ class OldDeployImages:
                     _log.info("old image of a deploy deleted", image=image_id)
 
     def _is_candidate(self, image: Image) -> bool:
-        return (
-            not image.repo_tags and is_built_by_deploy(image) and not self._store.is_used(image)
-        )
+        is_unnamed = not (image.repo_tags or image.is_recovered)  # its tags may have been lost
+        return is_unnamed and is_built_by_deploy(image) and not self._store.is_used(image)

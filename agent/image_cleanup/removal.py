@@ -7,6 +7,7 @@ last copy of an image that a service needs and no registry has is only removed b
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import structlog
 
@@ -39,7 +40,7 @@ class ImageRemoval:
         Raises:
             Conflict: it is in use, or is the last copy of an image that a service needs.
         """
-        image = find_in_repository(self._store.find, name)
+        image = find_in_repository(partial(self._store.find, also_damaged=True), name)
         going = self._going_with(image, name, force=force)
         async with contextlib.AsyncExitStack() as stack:
             last: LastCopies = {}

@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 import msgspec
 
 from agent.images.image import Origin
+from agent.images.manifest import check_sha256
 from shoal.model.errors import Internal, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
 
@@ -38,6 +39,8 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         by_app: the apps to which that deployer was limited, separated by commas.
         doomed: it was force-removed while a container used it. It is hidden, and deleted once
             no container uses it.
+        is_recovered: it was found in the blobs after its record was lost, and has not been
+            named or added since. Automatic cleanup keeps it.
     """
 
     id: str
@@ -56,6 +59,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     by_deployer: bool = False
     by_app: str = ""
     doomed: bool = False
+    is_recovered: bool = False
 
     @property
     def manifests(self) -> tuple[str, ...]:
@@ -67,8 +71,11 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         return self.stages if self.parent in ("", *self.stages) else (self.parent, *self.stages)
 
 
-class _File(msgspec.Struct, frozen=True, kw_only=True):
+class _Version(msgspec.Struct, frozen=True, kw_only=True):
     format: int
+
+
+class _File(_Version, frozen=True, kw_only=True):
     images: tuple[ImageRecord, ...]
 
 
@@ -224,7 +231,7 @@ def with_origin(
     origins |= {digest: of_manifests for digest in manifests if digest in record.manifests}
     guessed = tuple(tag for tag in record.guessed_tags if tag not in tags)
     return msgspec.structs.replace(
-        record, tags=every_tag, origins=origins, guessed_tags=guessed
+        record, tags=every_tag, origins=origins, guessed_tags=guessed, is_recovered=False
     )
 
 
@@ -260,17 +267,26 @@ def encode_catalog(catalog: Catalog) -> bytes:
     return msgspec.json.format(content, indent=1) + b"\n"
 
 
-def decode_catalog(content: bytes) -> Catalog:
-    """Parse the catalog file; raise Internal if it is damaged or of a newer format."""
-    try:
-        file = msgspec.json.decode(content, type=_File)
-    except msgspec.MsgspecError as error:
-        raise Internal(f"the image store's names are damaged: {error}") from error
-    if file.format != FORMAT:
-        raise Internal(
-            f"the image store has format {file.format}, this agent supports {FORMAT}"
-        )
-    return Catalog({record.id: record for record in file.images})
+def decode_catalog(content: bytes) -> tuple[int, Catalog]:
+    """Return a catalog file's format and images; raise ValueError or ClusterError if damaged.
+
+    The images of a newer format are not read: see `check_format`.
+    """
+    if (version := msgspec.json.decode(content, type=_Version).format) > FORMAT:
+        return version, Catalog({})
+    images = msgspec.json.decode(content, type=_File).images
+    for record in images:
+        for digest in (record.id, *record.manifests, *record.indexes):
+            check_sha256(digest)
+        for name in (*record.tags, *record.digests):
+            parse_reference(name)
+    return FORMAT, Catalog({record.id: record for record in images})
+
+
+def check_format(version: int) -> None:
+    """Raise Internal for the catalog of a later version, which must not be rebuilt."""
+    if version != FORMAT:
+        raise Internal(f"the image store has format {version}, this agent supports {FORMAT}")
 
 
 def new_tag(text: str) -> Reference:

@@ -1,37 +1,58 @@
 """Reads and writes the catalog file. Blocking: called in threads, one at a time."""
 
-from collections.abc import Callable
+import contextlib
+import os
 from pathlib import Path
 
 import structlog
 
 from agent.disk.state_files import StateFiles
-from agent.images.catalog import Catalog, decode_catalog, encode_catalog, with_inferred_origins
+from agent.images.blobs import BlobStore
+from agent.images.catalog import (
+    Catalog,
+    check_format,
+    decode_catalog,
+    encode_catalog,
+    with_inferred_origins,
+)
+from agent.images.catalog_recovery import find_unrecorded
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from shoal.common.linux.synced_files import replace_file
+from shoal.model.api.host_problems import Remedy
 
 _log = structlog.get_logger(__name__)
 
+_NAME_THEM = (
+    Remedy(
+        label="List the images without a name", command="docker images --filter dangling=true"
+    ),
+    Remedy(label="Name each with docker tag, or pull, load or build it again"),
+)
+
 
 class CatalogFile:
-    """The file `catalog.json`, which is always replaced as a whole."""
+    """The file `catalog.json`, which is always replaced as a whole, and its spare copy.
+
+    Blobs do not tell their names, so only the copy can bring those back.
+    """
 
     def __init__(self, path: Path, files: StateFiles) -> None:
         self._path = path
+        self._copy = path.with_suffix(".copy")
         self._files = files
 
-    def read(self, has: Callable[[str], bool]) -> Catalog:
-        """Load the catalog, dropping images without a manifest or configuration.
-
-        Such entries remain if an image is removed on a full disk and the power then fails.
-        """
+    def read(self, blobs: BlobStore) -> Catalog:
+        """Load the catalog, or rebuild it. Raises Internal if it has a newer format."""
         try:
-            catalog = decode_catalog(self._files.read(self._path))
+            version, catalog = self._files.read_checked(self._path, decode_catalog)
         except FileNotFoundError:
-            return Catalog({})
-        for record in tuple(catalog.records.values()):
-            if not (has(record.id) and has(record.manifest)):
-                _log.warning("image without manifest or configuration dropped", image=record.id)
-                catalog = catalog.without(record.id)
+            catalog = self._rebuild(blobs, None)
+        except DamagedFile as damage:
+            catalog = self._rebuild(blobs, damage)
+        else:
+            check_format(version)
+            if (copy := self._read_copy()) is None or copy.records != catalog.records:
+                self._write_copy(encode_catalog(catalog))
         return Catalog(
             {key: with_inferred_origins(record) for key, record in catalog.records.items()}
         )
@@ -42,5 +63,52 @@ class CatalogFile:
         `frees`: the change frees disk space, so it is also accepted while the disk is full, and
         written later.
         """
-        save = self._files.keep if frees else self._files.write
-        save(self._path, encode_catalog(catalog), replace_file)
+        save, content = (
+            self._files.keep if frees else self._files.write,
+            encode_catalog(catalog),
+        )
+        save(self._path, content, replace_file)
+        self._write_copy(content)
+
+    def _rebuild(self, blobs: BlobStore, damage: DamagedFile | None) -> Catalog:
+        known = self._read_copy() or Catalog({})
+        found = find_unrecorded(known, blobs)
+        effect = (
+            f"Shoal has rebuilt the list of images, but the names of {len(found)} are lost."
+            " They are kept, and found by ID or digest. `docker image prune` would delete them."
+        )
+        damaged = self._files.damaged
+        if damage is not None and found:
+            damaged.set_aside(damage, effect, _NAME_THEM)
+        elif damage is not None:
+            damaged.discard(damage)
+        elif found:
+            damaged.report_missing(self._path, effect, _NAME_THEM)
+        elif known.records:
+            _log.warning("missing file is rebuilt", path=str(self._path))
+        catalog = Catalog({**known.records, **{record.id: record for record in found}})
+        if catalog.records:
+            self.write(catalog, frees=True)
+        return catalog
+
+    def end_report(self) -> None:
+        """End the report about lost names."""
+        self._files.damaged.repaired(self._path)
+
+    def _read_copy(self) -> Catalog | None:
+        try:
+            return read_checked(self._copy, decode_catalog)[1]
+        except FileNotFoundError:
+            return None
+        except DamagedFile as damage:
+            self._files.damaged.discard(damage)
+            return None
+
+    def _write_copy(self, content: bytes) -> None:
+        """Replace the copy. It is not synced: the next start checks it."""
+        try:
+            replace_file(self._copy, content, sync="none")
+        except OSError as error:
+            _log.warning("no copy of the image catalog is kept", reason=str(error))
+            with contextlib.suppress(OSError):
+                os.unlink(self._copy)  # an old copy would bring back old names

@@ -3,29 +3,35 @@
 import asyncio
 import sys
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 from agent.disk.state_files import empty
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
-from agent.images.blobs import BlobStore
+from agent.images.blobs import BlobStore, LostBlob
 from agent.images.catalog import ImageRecord
-from agent.images.from_records import make_image
+from agent.images.damage_reports import DamageReports
+from agent.images.from_records import damaged_image, make_image
 from agent.images.image import Image
 from agent.images.in_use import Leases
 from agent.images.layers import LayerStore, OnLayer
+from agent.images.manifest_formats import with_one_format
 from agent.images.settings import ImageSettings
+from agent.images.steps import run_steps
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.model.errors import InvalidArgument
 
 
 class ImageContent:
     """Stores blobs and layers by digest; `ImageStore` handles names, records and locking."""
 
-    def __init__(self, root: Path, settings: ImageSettings) -> None:
+    def __init__(self, root: Path, settings: ImageSettings, damaged: DamagedFiles) -> None:
         self.tmp = root / "tmp"
-        self.blobs = BlobStore(root / "blobs")
+        self.reports = DamageReports(damaged)
+        self.blobs = BlobStore(root / "blobs", self.reports)
         self.layers = LayerStore(
             root / "layers", self.tmp, self.blobs, settings.layers, settings.parallel_layers
         )
@@ -39,13 +45,103 @@ class ImageContent:
         self.blobs.prepare()
         self.layers.prepare()
 
+    def digests(self) -> set[str]:
+        """Return the digests of all blobs, and the diff ids of all layers. Blocking."""
+        return self.blobs.digests() | self.layers.diff_ids()
+
+    def examine(self, records: Collection[ImageRecord]) -> None:
+        """Find the damage that shows without reading layers, and report it. Blocking."""
+        sizes: dict[str, int] = {}
+        for record in records:
+            for digest in (*record.manifests, *record.indexes):
+                with suppress(LostBlob):
+                    parsed = documents.parse_manifest(self.blobs.read(digest))
+                    if isinstance(parsed, documents.Manifest):
+                        self._remember(digest, parsed)
+                        sizes |= {layer.digest: layer.size for layer in parsed.layers}
+        for digest, size in sizes.items():
+            self.blobs.check_size(digest, size)
+        for record in records:
+            self.rebuild_manifest(record)
+
+    def rebuild_manifest(self, record: ImageRecord) -> None:
+        """Write a lost manifest again, if Shoal composed it from plain layers. Blocking."""
+        if self.blobs.has(record.manifest):
+            return
+        with suppress(LostBlob, OSError):  # it stays lost, and is reported
+            config = documents.parse_config(self.blobs.read(record.id))
+            composed = documents.compose_manifest(
+                self._descriptor(record.id, documents.DOCKER_CONFIG),
+                [
+                    self._descriptor(diff_id, documents.DOCKER_LAYER)
+                    for diff_id in config.rootfs.diff_ids or ()
+                ],
+            )
+            for content in (composed, with_one_format(composed)):
+                if documents.digest_of(content) == record.manifest:
+                    with tempfile.TemporaryDirectory(dir=self.tmp) as staging:
+                        self.blobs.add([content], {}, Path(staging))
+
+    def _descriptor(self, digest: str, kind: str) -> documents.Descriptor:
+        return documents.Descriptor(
+            digest=digest, size=self.blobs.size(digest), media_type=kind
+        )
+
+    def lost_blobs(self, record: ImageRecord, manifest: str = "") -> list[str]:
+        """Return the blobs that an image needs, but that are missing or known to be damaged."""
+        manifest = manifest or record.manifest
+        needed = dict.fromkeys((record.id, manifest, *self._blobs_of(manifest)))
+        return [digest for digest in needed if not self.blobs.has(digest)]
+
+    def lacking_blobs(self, records: Iterable[ImageRecord]) -> list[ImageRecord]:
+        """Return the records that have `lost_blobs`. Faster than asking for each."""
+        whole = self.blobs.whole_digests()
+        return [
+            record
+            for record in records
+            if not whole.issuperset(
+                (record.id, record.manifest, *self._blobs_of(record.manifest))
+            )
+        ]
+
+    def has_part(self, record: ImageRecord, digest: str) -> bool:
+        """Whether an image needs a blob. It does without indexes and earlier manifests."""
+        return digest in (
+            record.id,
+            record.manifest,
+            *self._layer_blobs.get(record.manifest, ()),
+        )
+
+    async def check_blobs(self, digests: Iterable[str]) -> None:
+        """Read these blobs, and set aside those that are damaged."""
+        for digest in dict.fromkeys(digests):
+            await run_steps(self.blobs.check(digest))
+
     async def add(
-        self, incoming: IncomingImage, diff_ids: tuple[str, ...], on_unpacked: OnLayer
+        self,
+        incoming: IncomingImage,
+        diff_ids: tuple[str, ...],
+        on_unpacked: OnLayer,
+        trusted: Collection[str],
     ) -> None:
-        """Store an image's blobs, then unpack its layers. The caller holds a lease on them."""
+        """Store an image's blobs, then unpack its layers. The caller holds a lease on them.
+
+        A staged layer that the store has already is verified and repaired, unless its blob is
+        in `trusted`.
+        """
+        staged = {digest: f for digest, f in incoming.staged.items() if digest not in trusted}
+        known = {
+            diff_id: blob
+            for diff_id, blob in zip(diff_ids, incoming.manifest.layers, strict=True)
+            if blob.digest in staged and self.layers.has(diff_id)
+        }
+        # Whoever links a stored blob into its work directory has checked it.
+        await self.check_blobs(d for d, f in staged.items() if not self.blobs.is_linked(d, f))
         await self.layers.adopt(incoming.written)  # first: its one sync also covers the blobs
         await uninterrupted(asyncio.to_thread(self._add_blobs, incoming))
         await self.unpack(incoming.manifest, diff_ids, on_unpacked)
+        for diff_id, blob in known.items():
+            await self.layers.verify(diff_id, blob.digest)
         if incoming.recipes:
             await uninterrupted(asyncio.to_thread(self.layers.add_recipes, incoming.recipes))
 
@@ -54,7 +150,8 @@ class ImageContent:
             self.blobs.add(incoming.documents.values(), incoming.staged, Path(staging))
         for layer in incoming.manifest.layers:
             if not self.blobs.has(layer.digest):
-                raise InvalidArgument(f"layer {layer.digest} is missing from the image")
+                raise LostBlob(self.blobs.path(layer.digest))
+        self._remember(incoming.manifest_digest, incoming.manifest)
 
     async def unpack(
         self,
@@ -65,8 +162,41 @@ class ImageContent:
         blobs = dict(zip(diff_ids, manifest.layers, strict=True))
         await self.layers.ensure_unpacked(blobs, on_unpacked)
 
+    async def directories(self, record: ImageRecord, image: Image) -> tuple[Path, ...]:
+        """Unpack an image if needed; return its overlay directories, topmost first."""
+        diff_ids = image.layers
+        if image.is_damaged:  # a container that exists needs only the layers
+            blobs = self.manifest(record.manifest).layers
+            diff_ids = tuple([await self.layers.identify(blob.digest) for blob in blobs])
+        if not all(map(self.layers.has, diff_ids)):
+            await self.unpack(self.manifest(record.manifest), diff_ids)
+        # Overlay refuses the same directory twice. The upper one hides the lower one anyway.
+        return tuple(self.layers.path(diff_id) for diff_id in dict.fromkeys(reversed(diff_ids)))
+
+    async def verify(
+        self, record: ImageRecord, image: Image, only: Collection[str] | None = None
+    ) -> dict[str, list[str]]:
+        """Read an image, or `only` some layers. Return the repaired files by diff id.
+
+        Damaged blobs are set aside, so `lost_blobs` tells what cannot be repaired here.
+        """
+        await self.check_blobs((record.id, *record.manifests, *record.indexes))
+        await uninterrupted(asyncio.to_thread(self.rebuild_manifest, record))
+        repaired = {}
+        blobs = dict(zip(image.layers, self._blobs_of(record.manifest), strict=False))
+        for diff_id, blob in blobs.items():
+            if only is None or diff_id in only:
+                with suppress(LostBlob):
+                    await run_steps(self.blobs.require(blob))
+                    if files := await self.layers.verify(diff_id, blob):
+                        repaired[diff_id] = files
+        return repaired
+
     def read_image(self, record: ImageRecord) -> Image:
-        document = documents.parse_config(self.blobs.read(record.id))
+        try:
+            document = documents.parse_config(self.blobs.read(record.id))
+        except LostBlob:
+            return damaged_image(record)
         sizes = [self.layers.size(diff_id) for diff_id in document.rootfs.diff_ids or ()]
         return make_image(record, document, sizes)
 
@@ -82,14 +212,15 @@ class ImageContent:
             if not (candidates := candidates - digests):
                 break
         freed, unused = set(), {digest for digest in candidates if digest not in self.leases}
-        for digest in unused:
+        mounted = self.layers.mounted(unused)  # by a container whose record or image is lost
+        for digest in unused - mounted:
             self._layer_blobs.pop(digest, None)
             self.blobs.delete(digest)
             if self.layers.has(digest):
                 freed.add(digest)
             self.layers.delete(digest)
         if unused:
-            self.layers.delete_recipes(unused)
+            self.layers.delete_recipes(unused - mounted)
         return freed
 
     def digests_of(self, record: ImageRecord, image: Image) -> set[str]:
@@ -97,10 +228,15 @@ class ImageContent:
         blobs = {blob for digest in record.manifests for blob in self._blobs_of(digest)}
         return {*record.manifests, record.id, *record.indexes, *blobs, *image.layers}
 
+    def knows_parts(self, record: ImageRecord, image: Image) -> bool:
+        """Whether `digests_of` is complete: the documents that list the parts are not lost."""
+        return not image.is_damaged and record.manifest in self._layer_blobs
+
     def _blobs_of(self, manifest: str) -> tuple[str, ...]:
         if manifest not in self._layer_blobs:
-            if not self.blobs.has(manifest):  # older versions keep only one of an image
-                return ()
-            layers = self.manifest(manifest).layers
-            self._layer_blobs[manifest] = tuple(sys.intern(layer.digest) for layer in layers)
-        return self._layer_blobs[manifest]
+            with suppress(LostBlob):  # also, older versions keep only one manifest of an image
+                self._remember(manifest, self.manifest(manifest))
+        return self._layer_blobs.get(manifest, ())
+
+    def _remember(self, digest: str, manifest: documents.Manifest) -> None:
+        self._layer_blobs[digest] = tuple(sys.intern(layer.digest) for layer in manifest.layers)

@@ -36,6 +36,11 @@ def make_image(record: ImageRecord, document: ImageDocument, sizes: Sequence[int
     )
 
 
+def damaged_image(record: ImageRecord) -> Image:
+    """Return the image of a record whose configuration is lost."""
+    return msgspec.structs.replace(make_image(record, ImageDocument(), ()), is_damaged=True)
+
+
 def images_of(
     catalog: Catalog, known: Mapping[str, Image], read: Callable[[ImageRecord], Image]
 ) -> dict[str, Image]:
@@ -43,7 +48,7 @@ def images_of(
     images: dict[str, Image] = {}
     for record in sorted(catalog.records.values(), key=lambda each: each.built_at):
         image = known.get(record.id)
-        if image is None or image.manifest_digest != record.manifest:
+        if image is None or image.is_damaged or image.manifest_digest != record.manifest:
             image = read(record)
             if record.parent in images:
                 image = _sharing_memory(image, images[record.parent])
@@ -85,6 +90,7 @@ def with_names(image: Image, record: ImageRecord) -> Image:
         stages=record.stages,
         by_deployer=record.by_deployer,
         by_app=record.by_app,
+        is_recovered=record.is_recovered,
         is_cache=record.is_cache and not record.tagged_at,
     )
 
@@ -133,7 +139,7 @@ def merge_record(former: ImageRecord | None, incoming: IncomingImage, now: str) 
         digests=tuple(sorted({*base.digests, *incoming.digests})),
         parent=incoming.parent or base.parent,
         stages=base.stages,
-        by_deployer=base.by_deployer,
+        by_deployer=base.by_deployer and not base.is_recovered,
         by_app=base.by_app,
         built_at=now if incoming.is_step else base.built_at,
         is_cache=incoming.is_cache and (former is None or former.is_cache),

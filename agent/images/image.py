@@ -124,6 +124,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
         by_deployer: a deployer (a non-admin user) added or built it.
         by_app: as in `ImageRecord`.
         is_plugin: it is the content of a managed plugin.
+        is_recovered: as in `ImageRecord`.
+        is_damaged: its configuration is lost, so only its names and digests are known.
     """
 
     id: str
@@ -152,6 +154,8 @@ class Image(msgspec.Struct, frozen=True, kw_only=True):
     by_deployer: bool = False
     by_app: str = ""
     is_plugin: bool = False
+    is_recovered: bool = False
+    is_damaged: bool = False
 
     @property
     def short_id(self) -> str:

@@ -38,6 +38,10 @@ class ImagesInUse:
         """Forget an owner. Return the id of its image, or "" if the owner is unknown."""
         return self._images.pop(owner, ("", None))[0]
 
+    def has_users(self, image_id: str) -> bool:
+        """Whether anything uses an image. Unlike `users_of`, threads may call it."""
+        return any(used_id == image_id for used_id, _ in tuple(self._images.values()))
+
     def users_of(self, image_id: str) -> tuple[ImageUser, ...]:
         """Return the containers and builds that use an image."""
         return tuple(

@@ -1,7 +1,7 @@
 """Unpacks each layer once into `layers/<hex>/`, a lower directory for overlay mounts.
 
 A child process (`agent.images.unpack`) unpacks it into `tmp/`. After its diff id was checked,
-a rename puts it in place, so every directory there is complete and correct. `<hex>` is the diff
+a rename puts it in place. `verify` finds and repairs later damage. `<hex>` is the diff
 id; `<hex>.json` beside the directory holds the layer's size, and `<hex>.digests` what builds
 have read of its files. An empty file `<hex>.<recipe>` says that a build on this host wrote the
 layer from that recipe (`agent.build.builder.copy_layers`).
@@ -9,28 +9,38 @@ layer from that recipe (`agent.build.builder.copy_layers`).
 
 import asyncio
 import os
+import shutil
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Mapping
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
 import msgspec
+import structlog
 
-from agent.disk.tree_removal import remove_tree, temporary_directory
+from agent.disk.tree_removal import remove_path, temporary_directory
 from agent.images import zstd
 from agent.images.blobs import BlobStore
+from agent.images.layer_comparison import fix_tree, measure, tree_digest
 from agent.images.manifest import Descriptor
 from agent.images.progress import run_concurrently
+from agent.images.steps import run_blocking, run_steps
 from agent.images.unpacker import Unpacker, running_unpacker
 from agent.images.written_files import LayerFiles
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.engine_http.error_responses import disk_full_error
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.libc import sync_file_system
+from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, ResourceExhausted
+
+_log = structlog.get_logger(__name__)
 
 _GIB = 1 << 30
+_SPARE_BYTES = 16 << 20
 _GZIP = b"\x1f\x8b"
 _PROGRESS_SECONDS = 1.0
 _SYNC_SECONDS = 2.0
@@ -50,12 +60,16 @@ class LayerLimits(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
-    """The child's result: size of all files, number of archive members, and the diff id."""
+    """The child's result: size of all files, number of archive members, and the diff id.
+
+    `tree` is the `tree_digest` of the right files, once the layer was compared with its blob.
+    """
 
     size: int
     members: int
     diff_id: str
     blob: str = ""  # unused, but earlier versions need the field in `<hex>.json`
+    tree: str = ""
 
 
 def digests_file(layer: Path) -> Path:
@@ -76,6 +90,7 @@ class LayerStore:
         self._slots = asyncio.Semaphore(parallel)
         self._unpackers = asyncio.Semaphore(parallel)
         self._locks = weakref.WeakValueDictionary[str, asyncio.Lock]()
+        self._identified: dict[str, str] = {}
 
     def prepare(self) -> None:
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -85,15 +100,16 @@ class LayerStore:
         return self._root / diff_id.removeprefix("sha256:")
 
     def has(self, diff_id: str) -> bool:
-        return self.path(diff_id).is_dir()
+        return os.path.isdir(self.path(diff_id))
 
     def size(self, diff_id: str) -> int:
         """Return the bytes of the layer's files, or 0 if it is not unpacked."""
-        try:
-            content = self._size_file(diff_id).read_bytes()
-        except FileNotFoundError:
-            return 0
-        return msgspec.json.decode(content, type=Unpacked).size
+        if (record := self._read_record(diff_id)) is None:
+            if not self.has(diff_id):
+                return 0
+            size, members, _ = run_blocking(measure(self.path(diff_id)))
+            self._write_record(record := Unpacked(size=size, members=members, diff_id=diff_id))
+        return record.size
 
     def diff_ids(self) -> set[str]:
         names = {Path(entry.name).stem for entry in os.scandir(self._root)}
@@ -102,12 +118,98 @@ class LayerStore:
     def delete(self, diff_id: str) -> None:
         """Delete a layer. No overlay may use it any more."""
         path = self.path(diff_id)
-        if path.is_dir():
+        if os.path.lexists(path):
             trash = self._tmp / new_hex_id()  # no new directory: the disk may be full
             path.rename(trash)  # atomic: a half-deleted layer must not keep its name
-            remove_tree(trash)
-        self._size_file(diff_id).unlink(missing_ok=True)
-        digests_file(path).unlink(missing_ok=True)
+            remove_path(trash)
+        remove_path(self._size_file(diff_id))
+        remove_path(digests_file(path))
+
+    def mounted(self, diff_ids: Collection[str]) -> set[str]:
+        """Return those of the layers that the options of a mounted overlay name."""
+        present = [diff_id for diff_id in diff_ids if self.has(diff_id)]
+        options = " ".join(mount.options for mount in mounts()) if present else ""
+        return {diff_id for diff_id in present if str(self.path(diff_id)) in options}
+
+    async def looks_changed(self, diff_id: str) -> bool:
+        """Whether sizes or times show a change since the layer was stored or verified.
+
+        It reads no content, so it misses what the disk itself has changed.
+        """
+        size, _, changed_at = await run_steps(measure(self.path(diff_id)))
+        known = await asyncio.to_thread(self._read_record, diff_id)
+        return (
+            known is None
+            or known.size != size
+            or changed_at > self._size_file(diff_id).stat().st_mtime_ns
+        )
+
+    async def verify(self, diff_id: str, blob: str) -> list[str]:
+        """Compare a layer's files with its blob, and repair them; return those that differed.
+
+        Containers may be using the layer. The caller holds a lease on it.
+
+        Raises:
+            LostBlob: the blob is needed, and missing or damaged.
+        """
+        async with self._missing([diff_id]) as missing:
+            if missing:
+                return []
+            found = await run_steps(tree_digest(self.path(diff_id)))
+            known = await asyncio.to_thread(self._read_record, diff_id)
+            if known is not None and found == known.tree:
+                with suppress(OSError):  # on a read-only disk, it keeps looking changed
+                    os.utime(self._size_file(diff_id))
+                return []
+            try:
+                self._check_room(known.size if known else 0)
+                return await self._compare_with_blob(diff_id, blob, found)
+            except (ResourceExhausted, OSError) as error:
+                is_full = not isinstance(error, OSError) or disk_full_error(error) is not None
+                if not is_full or (known and known.tree) or await self.looks_changed(diff_id):
+                    raise
+                _log.warning("no room to compare a layer with its blob", layer=diff_id)
+                return []
+
+    def _check_room(self, size: int) -> None:
+        """Keep a second copy of a layer from filling the disk."""
+        if shutil.disk_usage(self._root).free < size + _SPARE_BYTES:
+            raise ResourceExhausted(
+                f"a layer in {self._root} may be damaged, and the disk has no room for the"
+                f" {size} bytes of a fresh copy"
+            )
+
+    async def _compare_with_blob(self, diff_id: str, blob: str, found: str | None) -> list[str]:
+        layer, fixed = self.path(diff_id), []
+        async with temporary_directory(self._tmp) as work:
+            async with self._unpackers, running_unpacker(self._limits) as unpacker:
+                fresh = await self._unpack(unpacker, diff_id, blob, work / "fresh")
+            right = await run_steps(tree_digest(fresh.directory))
+            if right is None:
+                raise DamagedFile(
+                    fresh.directory, "the disk cannot read what it has just written"
+                )
+            if found != right:
+                await asyncio.to_thread(sync_file_system, self._root)
+                remove_path(digests_file(layer))  # builds may have read the damaged files
+                fixed = await run_steps(fix_tree(layer, fresh.directory, work))
+                await asyncio.to_thread(sync_file_system, self._root)
+                _log.warning("damaged layer repaired", path=str(layer), files=fixed[:20])
+        record = Unpacked(size=fresh.size, members=fresh.members, diff_id=diff_id, tree=right)
+        await uninterrupted(asyncio.to_thread(self._write_record, record))
+        return fixed
+
+    async def identify(self, blob: str) -> str:
+        """Return the diff id of a blob whose image has lost its configuration."""
+        if blob not in self._identified and not self.has(blob):
+            await run_steps(self._blobs.require(blob))
+            async with (
+                temporary_directory(self._tmp) as work,
+                self._unpackers,
+                running_unpacker(self._limits) as unpacker,
+            ):
+                self._identified[blob], _ = await self._extract(unpacker, blob, work / "files")
+        return self._identified.get(blob, blob)
 
     async def ensure_unpacked(
         self, blobs: Mapping[str, Descriptor], on_read: OnLayer = lambda *_: None
@@ -151,7 +253,8 @@ class LayerStore:
     def add_recipes(self, recipes: Mapping[str, str]) -> None:
         """Record the recipe of each layer. A power cut may lose it, which only costs time."""
         for diff_id, recipe in recipes.items():
-            self.path(diff_id).with_suffix(f".{recipe}").touch()
+            remove_path(file := self.path(diff_id).with_suffix(f".{recipe}"))
+            file.touch()
 
     def find_recipes(self, recipes: Collection[str]) -> dict[str, str]:
         """Return the diff id for each recipe that is known. Its layer may be gone."""
@@ -162,7 +265,7 @@ class LayerStore:
         """Delete the recipes of layers that were deleted."""
         for name in os.listdir(self._root):
             if f"sha256:{name.partition('.')[0]}" in diff_ids:
-                (self._root / name).unlink(missing_ok=True)
+                remove_path(self._root / name)
 
     async def adopt(self, written: Mapping[str, LayerFiles]) -> None:
         """Move a build's files into place as layers where possible, to skip unpacking."""
@@ -209,25 +312,40 @@ class LayerStore:
         diff_id: str,
         blob: str,
         target: Path,
-        on_read: Callable[[int], None],
+        on_read: Callable[[int], None] = lambda _: None,
     ) -> LayerFiles:
-        file, name = self._blobs.path(blob), f"layer {blob[:19]}"
-        await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
-        head = await asyncio.to_thread(_head, file)
-        if zstd.is_zstd(head):  # the child cannot read it
-            async with zstd.decompressed(file) as plain:
-                found, files = await unpacker.unpack(name, plain, target)
-        else:
-            with file.open("rb") as content, _reporting_offset(content.fileno(), on_read):
-                found, files = await unpacker.unpack(name, content.fileno(), target)
+        try:
+            found, files = await self._extract(unpacker, blob, target, on_read)
+            self._check_diff_id(diff_id, blob, found)
+        except (InvalidArgument, OSError):
+            await run_steps(self._blobs.require(blob))  # do not blame the image for the disk
+            raise
+        return files
+
+    def _check_diff_id(self, diff_id: str, blob: str, found: str) -> None:
         # Docker gives plugins the digest of their gzip file, which has its own checksum.
-        is_plugin = diff_id == blob and head.startswith(_GZIP)
-        if diff_id != found and not is_plugin:
+        if diff_id != found and not (
+            diff_id == blob and _head(self._blobs.path(blob)).startswith(_GZIP)
+        ):
             raise InvalidArgument(
                 f"layer {blob} has diff id {found}, "
                 f"but the image's configuration says {diff_id}"
             )
-        return files
+
+    async def _extract(
+        self,
+        unpacker: Unpacker,
+        blob: str,
+        target: Path,
+        on_read: Callable[[int], None] = lambda _: None,
+    ) -> tuple[str, LayerFiles]:
+        file, name = self._blobs.path(blob), f"layer {blob[:19]}"
+        await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
+        if zstd.is_zstd(await asyncio.to_thread(_head, file)):  # the child cannot read it
+            async with zstd.decompressed(file) as plain:
+                return await unpacker.unpack(name, plain, target)
+        with file.open("rb") as content, _reporting_offset(content.fileno(), on_read):
+            return await unpacker.unpack(name, content.fileno(), target)
 
     def _publish(self, layers: Mapping[str, LayerFiles]) -> None:
         """Sync the layers and their size files, and only then give them their names."""
@@ -236,9 +354,31 @@ class LayerStore:
             Path(f"{files.directory}.json").write_bytes(msgspec.json.encode(unpacked))
         sync_file_system(self._root)
         for diff_id, files in layers.items():
+            remove_path(self._size_file(diff_id))
             Path(f"{files.directory}.json").rename(self._size_file(diff_id))
+            remove_path(self.path(diff_id))  # damage may have left a file there
+            remove_path(digests_file(self.path(diff_id)))
             files.directory.rename(self.path(diff_id))
         sync_directory(self._root)
+
+    def _read_record(self, diff_id: str) -> Unpacked | None:
+        try:
+            return read_json(self._size_file(diff_id), Unpacked)
+        except FileNotFoundError:
+            return None
+        except DamagedFile as damage:
+            self._blobs.reports.discard(damage)
+            return None
+
+    def _write_record(self, record: Unpacked) -> None:
+        """Replace a size file if the disk allows it. Losing it only costs time."""
+        staged = self._tmp / new_hex_id()
+        try:
+            staged.write_bytes(msgspec.json.encode(record))
+            remove_path(self._size_file(record.diff_id))
+            staged.rename(self._size_file(record.diff_id))
+        except OSError as error:
+            _log.warning("size of layer not stored", layer=record.diff_id, reason=str(error))
 
     def _size_file(self, diff_id: str) -> Path:
         return self._root / f"{diff_id.removeprefix('sha256:')}.json"

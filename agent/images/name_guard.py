@@ -83,7 +83,11 @@ def _meanings(catalog: Catalog) -> set[tuple[str, str, Origin | None]]:
 
 
 def _marked(old: ImageRecord | None, new: ImageRecord) -> ImageRecord:
-    is_same_step = old is not None and (old.parent, old.built_at) == (new.parent, new.built_at)
+    is_same_step = (
+        old is not None
+        and (old.parent, old.built_at) == (new.parent, new.built_at)
+        and old.by_deployer <= new.by_deployer  # adding a recovered image again clears it
+    )
     return (
         new if is_same_step else replace(new, by_deployer=True, by_app=",".join(caller_apps()))
     )

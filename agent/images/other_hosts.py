@@ -15,6 +15,7 @@ from agent.images.registry.endpoints import Endpoint
 from shoal.common.pki.image_tickets import Signers
 from shoal.model.built_steps import BuiltStep
 from shoal.model.errors import FailedPrecondition
+from shoal.model.formats.registry_auth import RegistryAuth
 
 LastCopies = Mapping[str, Sequence[str]]
 """The names of the services that need an image, by its digest."""
@@ -65,6 +66,12 @@ class ClusterImages(Protocol):
 
     async def pull(self, name: str) -> Image:
         """Get an image from another host or from its registry."""
+        ...
+
+    async def restore(
+        self, name: str, auth: RegistryAuth | None, *, is_published: bool
+    ) -> None:
+        """Pull an image's lost blobs; from its registry only if `is_published`."""
         ...
 
 

@@ -12,6 +12,7 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
     nullcontext,
+    suppress,
 )
 from datetime import timedelta
 from functools import partial
@@ -21,7 +22,7 @@ import msgspec
 
 from agent.images import manifest as documents
 from agent.images.archive_reader import IncomingImage
-from agent.images.blobs import BlobStore
+from agent.images.blobs import BlobStore, LostBlob
 from agent.images.downloads import Downloads, OnProgress
 from agent.images.image import Image, Origin, Progress, RemoteDescriptor, platform_of
 from agent.images.manifest import Descriptor
@@ -320,12 +321,9 @@ class Pull:
         self, digest: str, download: Callable[[str], Coroutine[None, None, bytes]]
     ) -> bytes:
         """Return a document from the store, or download it."""
-        blob = self._blobs.find(digest)
-        if blob is not None:
-            try:
-                return await asyncio.to_thread(blob.read_bytes)
-            except FileNotFoundError:  # removed in the meantime
-                pass
+        if self._blobs.has(digest):
+            with suppress(LostBlob):
+                return await asyncio.to_thread(self._blobs.read, digest)
         return await download(digest)
 
 

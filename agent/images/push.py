@@ -106,7 +106,14 @@ class Pusher:
                     directory = work / str(number)
                     directory.mkdir()
                     sources = mount_sources(reference, image, self._store.list())
-                    upload = _Upload(repository, directory, self._compressed, sources, progress)
+                    upload = _Upload(
+                        self._store,
+                        repository,
+                        directory,
+                        self._compressed,
+                        sources,
+                        progress=progress,
+                    )
                     contents.append(await self._push(repository, directory, image, upload))
                 content = contents[0]
                 if len(images) != 1:
@@ -186,17 +193,20 @@ class _Upload:
 
     def __init__(
         self,
+        store: ImageStore,
         repository: Repository,
         work: Path,
         compressed: dict[str, Descriptor],
         sources: Mapping[str, Sequence[str]],
-        on_progress: OnProgress,
+        *,
+        progress: OnProgress,
     ) -> None:
+        self._store = store
         self._repository = repository
         self._work = work
         self._compressed = compressed
         self._sources = sources
-        self._on_progress = on_progress
+        self._on_progress = progress
 
     async def layers(
         self, layers: Sequence[Descriptor], layer_names: Sequence[str]
@@ -223,6 +233,8 @@ class _Upload:
         if await self._repository.has_blob(layer.digest):
             self._on_progress(Progress(status="Layer already exists", layer=name))
             return layer
+        # A registry cannot detect damage: compression would give it a valid digest.
+        await self._store.require_whole([uncompressed.digest], self._work)
         if uncompressed.media_type.endswith(".tar"):
             layer = self._compressed[uncompressed.digest] = await compress(
                 uncompressed, self._work

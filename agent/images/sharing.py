@@ -29,6 +29,15 @@ def offered_digest(images: ImageStore, name: str) -> str:
     return digest
 
 
+def whole_digest(images: ImageStore, name: str) -> str:
+    """Like `offered_digest`, but a copy with known damage does not count as one."""
+    image = images.find(name)
+    digest = parse_reference(name).digest or ""
+    if images.lost_blobs(image.id, digest if digest in image.origins else ""):
+        raise NotFound(f"this host's copy of {name} is damaged")
+    return offered_digest(images, name)
+
+
 async def is_part_of(images: ImageStore, manifests: Collection[str], digest: str) -> bool:
     """Whether a blob belongs to any of the given images, stored or being pulled."""
     if digest in manifests or images.puller.under_way.contains(manifests, digest):
@@ -43,7 +52,7 @@ async def is_part_of(images: ImageStore, manifests: Collection[str], digest: str
 
 def _blobs_of(images: ImageStore, digest: str, image: Image) -> set[str]:
     """Return the digests of a manifest and its blobs, following an index to `image`."""
-    parsed = documents.parse_manifest(images.blob_path(digest).read_bytes())
+    parsed = documents.parse_manifest(images.read_document(digest))
     if not isinstance(parsed, documents.Index):
         return {digest, parsed.config.digest, *(layer.digest for layer in parsed.layers)}
     own = [entry.digest for entry in parsed.manifests if entry.digest in image.origins]
@@ -86,7 +95,7 @@ async def describe_in_cluster(images: ImageStore, name: str) -> RemoteDescriptor
 
 
 def _describe(images: ImageStore, image: Image, digest: str) -> RemoteDescriptor:
-    content = images.blob_path(digest).read_bytes()
+    content = images.read_document(digest)
     return RemoteDescriptor(
         media_type=documents.media_type_of(content),
         digest=digest,

@@ -38,6 +38,7 @@ async def packed_image(
     """Put all blobs of an image into an empty directory. The caller has acquired the image."""
     manifest, _ = store.manifest_and_config(image.id)
     await asyncio.to_thread(link_blobs, store, image.manifest_digest, manifest, work)
+    await store.require_whole((layer.digest for layer in manifest.layers), work)
     layers = {}
     for layer in manifest.layers if is_compressed else ():
         if layer.digest not in layers and layer.media_type.endswith(".tar"):

@@ -1,6 +1,7 @@
 """The image store: names, blobs and unpacked layers, changed under one lock.
 
     ROOT/catalog.json          the images and their names
+    ROOT/catalog.copy          a spare copy of it
     ROOT/blobs/sha256/<hex>    manifests, configurations and layers, as they were received
     ROOT/layers/<hex>/         an unpacked layer by its diff id, for overlay mounts
     ROOT/tmp/                  unfinished work; emptied at start
@@ -8,6 +9,8 @@
 An image exists once its record is in the catalog, which is written last. So a crash leaves only
 blobs and layers without a record, and `open` removes them. The runtime mounts images: it calls
 `acquire`, then `layers`, and after the last unmount `release`.
+
+An image that has lost a blob keeps its record, until a pull, load or build repairs it.
 """
 
 import asyncio
@@ -31,6 +34,7 @@ from agent.disk.tree_removal import temporary_directory
 from agent.images import archive_writer
 from agent.images import manifest as documents
 from agent.images.archive_reader import DecompressingWriter, IncomingImage, read_archive
+from agent.images.blobs import LostBlob
 from agent.images.catalog import (
     Catalog,
     ImageRecord,
@@ -61,6 +65,8 @@ from agent.images.pull import Puller, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
 from agent.images.removal import decide_removal, deleted_in_order
 from agent.images.settings import ImageSettings
+from agent.images.steps import run_steps
+from agent.images.suspects import Suspects
 from agent.images.trust.image_trust import ImageTrust
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
@@ -80,24 +86,31 @@ class ImageStore:
         files: StateFiles | None = None,
     ) -> None:
         self._settings = settings or ImageSettings()
-        self._file = CatalogFile(root / "catalog.json", files or StateFiles(root / "unwritten"))
+        files = files or StateFiles(root / "unwritten")
+        self._file = CatalogFile(root / "catalog.json", files)
         self._root = root
         self._clock = clock
-        self._content = ImageContent(root, self._settings)
+        self._content = ImageContent(root, self._settings, files.damaged)
+        self.reports = self._content.reports
+        self.reports.owners = self._owners_of
         self._blobs, self._tmp = self._content.blobs, self._content.tmp
         self._downloads = Downloads(
             self._tmp / "downloads", self._blobs.find, clock, self._settings.retry_seconds
         )
         self.unpack_arriving = self._content.layers.unpack_arriving
+        self.checked_chunks = self._blobs.checked_chunks
         self.registries = self._settings.registries
         self.max_archive_bytes = self._settings.archive_bytes
-        self.trust = ImageTrust(self._settings.policy, self._blobs, lambda: self._catalog)
+        self.trust = ImageTrust(self._settings.policy, self._blobs, self._find_usable)
         self.puller = Puller(self.registries, self._downloads, self._blobs, self.trust)
         # Held while the catalog is changed, and while unused blobs and layers are deleted.
         self._lock = asyncio.Lock()
         self._catalog = Catalog({})
         self._images: dict[str, Image] = {}
         self._in_use = ImagesInUse()
+        # If an image's parts are unknown: all content at the start, and what no image listed.
+        self._at_start, self._unclaimed = set[str](), set[str]()
+        self.suspects = Suspects()
         self.other_hosts = OtherHosts()
         self.names = NameGuard(lambda: self._catalog)
 
@@ -108,20 +121,41 @@ class ImageStore:
     def _open(self) -> None:
         self._root.mkdir(parents=True, exist_ok=True, mode=0o700)
         self._content.prepare()
-        self._catalog = self._file.read(self._blobs.has)
+        self._catalog = self._file.read(self._blobs)
+        records = self._catalog.records.values()
+        self._content.examine(records)
         self._images = self._make_images(self._catalog)
-        self._sweep(self._blobs.digests() | self._content.layers.diff_ids())
+        stored = self._content.digests()
+        if not all(self._content.knows_parts(r, self._images[r.id]) for r in records):
+            self._unclaimed = stored.difference(*map(self._digests_of, records))
+            self._at_start = stored
+        self._sweep(stored)
 
     # -- queries -----------------------------------------------------------------------------
 
-    def find(self, text: str) -> Image:
-        """Return the image with this name, id or id prefix. Raises `NotFound`."""
-        return self._images[self._catalog.find(text)[0].id]
+    def find(self, text: str, *, also_damaged: bool = False) -> Image:
+        """Return the image with this name, id or id prefix. Raises `NotFound`.
+
+        An image without its configuration counts as missing, so that clients and tasks pull it.
+        """
+        record, _ = (self._catalog.find if also_damaged else self._find_usable)(text)
+        return self._images[record.id]
+
+    def _find_usable(self, text: str) -> tuple[ImageRecord, Reference | None]:
+        record, reference = self._catalog.find(text)
+        if self._images[record.id].is_damaged:
+            raise NotFound(
+                f"No such image: {text}: its configuration {self._blobs.path(record.id)} is"
+                " missing or damaged. Pull, load or build the image again"
+            )
+        return record, reference
 
     def list(self, *, plugins: bool = False) -> tuple[Image, ...]:
         """Return all images, or with `plugins` all plugin images, newest first."""
         images = [self._images[record.id] for record in self._catalog.visible()]
-        images = [image for image in images if image.is_plugin == plugins]
+        images = [
+            image for image in images if image.is_plugin == plugins and not image.is_damaged
+        ]
         return tuple(sorted(images, key=lambda image: image.created or "", reverse=True))
 
     def tags(self, repository: str) -> builtins.list[Reference]:
@@ -149,8 +183,58 @@ class ImageStore:
         """Return the path of a blob."""
         documents.check_sha256(digest)
         if not self._blobs.has(digest):
-            raise NotFound(f"blob {digest} is not in the image store")
+            raise LostBlob(self._blobs.path(digest))
         return self._blobs.path(digest)
+
+    def read_document(self, digest: str) -> bytes:
+        """Return a verified manifest, index or configuration. Blocking; raises LostBlob."""
+        documents.check_sha256(digest)
+        return self._blobs.read(digest)
+
+    async def require_whole(self, digests: Iterable[str], links: Path | None = None) -> None:
+        """Read blobs before they are passed on; raise LostBlob if one is missing or damaged.
+
+        `links` is a directory of hard links to them, which outlive their image.
+        """
+        for digest in dict.fromkeys(digests):
+            await run_steps(self._blobs.require(digest, links))
+
+    # -- damage ------------------------------------------------------------------------------
+
+    def lost_blobs(self, image_id: str, manifest: str = "") -> builtins.list[Path]:
+        """Return the files that an image, or one of its manifests, is known to have lost."""
+        record = self._catalog.records.get(image_id)
+        lost = self._content.lost_blobs(record, manifest) if record is not None else ()
+        return [self._blobs.path(digest) for digest in lost]
+
+    def incomplete(self) -> builtins.list[Image]:
+        """Return the images that have lost blobs, those with a name first. Blocking."""
+        images, lacking = self._images, self._content.lacking_blobs(self._catalog.visible())
+        found = [images[record.id] for record in lacking if record.id in images]
+        return sorted(found, key=lambda image: not image.names)
+
+    async def verify(
+        self, image_id: str, only: Collection[str] | None = None
+    ) -> dict[Path, builtins.list[str]]:
+        """Read an image, or `only` some of its layers, and repair what its blobs allow.
+
+        Returns the repaired files by layer directory. `lost_blobs` tells what is still damaged.
+        """
+        if (record := self._catalog.records.get(image_id)) is None:
+            return {}
+        image = self._images[image_id]
+        async with self._leased(self._content.digests_of(record, image)):
+            repaired = await self._content.verify(record, image, only)
+        return {self._content.layers.path(layer): files for layer, files in repaired.items()}
+
+    async def can_reuse(self, image: Image, layers: Collection[str]) -> bool:
+        """Whether a build can use a cached step. Layers that look changed are repaired."""
+        if changed := [one for one in layers if await self._content.layers.looks_changed(one)]:
+            await self.verify(image.id, changed)
+        return not await asyncio.to_thread(self.lost_blobs, image.id)
+
+    def _owners_of(self, blob: str) -> builtins.list[ImageRecord]:
+        return [r for r in self._catalog.records.values() if self._content.has_part(r, blob)]
 
     @asynccontextmanager
     async def saved_archive(
@@ -164,15 +248,19 @@ class ImageStore:
                     digest for image in selected for digest in self._digests_of(image.record)
                 ]
                 kept.enter_context(self._content.leases.lease(needed))
+            manifests = [self._content.manifest(image.record.manifest) for image in selected]
+            await self.require_whole(
+                blob.digest for each in manifests for blob in (each.config, *each.layers)
+            )
             contents = [
                 archive_writer.ImageContent(
                     image,
-                    self._content.manifest(image.record.manifest),
+                    manifest,
                     self._blobs.size(image.record.manifest),
                     documents.media_type_of(self._blobs.read(image.record.manifest)),
                     self._images[image.record.id].created,
                 )
-                for image in selected
+                for image, manifest in zip(selected, manifests, strict=True)
             ]
             yield archive_writer.ImageArchive(self._blobs.path, contents)
 
@@ -257,24 +345,29 @@ class ImageStore:
                 await self._delete(record)
 
     async def delete_hidden(self) -> None:
-        """Delete unused force-removed images. Call at startup, after all `acquire` calls."""
+        """Finish removals, and report lost blobs. Call at startup, after all `acquire`s."""
         async with self._lock:
             for record in tuple(self._catalog.records.values()):
-                if record.doomed and not self._in_use.users_of(record.id):
+                is_gone = record.doomed or self._was_removed(record)
+                if is_gone and not self._in_use.users_of(record.id):
                     await self._delete(record)
+        for image in await asyncio.to_thread(self.incomplete):
+            for file in self.lost_blobs(image.id):
+                await asyncio.to_thread(self.reports.missing, file)
+
+    def _was_removed(self, record: ImageRecord) -> bool:
+        """Whether only the record is left, after a removal on a full disk and a power cut."""
+        if record.id not in self._images or not self._images[record.id].is_damaged:
+            return False
+        files = map(self._blobs.path, (record.id, record.manifest))
+        return not any(file.exists() or self.reports.is_set_aside(file) for file in files)
 
     async def layers(self, image_id: str) -> tuple[Path, ...]:
         """Unpack an acquired image if needed; return its overlay directories, topmost first."""
         record = self._catalog.records.get(image_id)
         if record is None:
             raise NotFound(f"No such image: {image_id}")
-        manifest = self._content.manifest(record.manifest)
-        diff_ids = self._images[image_id].layers
-        await self._content.unpack(manifest, diff_ids)
-        # Overlay refuses the same directory twice. The upper one hides the lower one anyway.
-        return tuple(
-            self._content.layers.path(diff_id) for diff_id in dict.fromkeys(reversed(diff_ids))
-        )
+        return await self._content.directories(record, self._images[image_id])
 
     # -- load and pull -----------------------------------------------------------------------
 
@@ -287,17 +380,21 @@ class ImageStore:
         """
         results: builtins.list[LoadResult] = []
         parents: dict[str, str] = {}
+        verified: set[str] = set()
         async with self.temporary_directory() as work:
             file = work / "archive.tar"
             await self.write_decompressed(archive, file)
             incoming_images = read_archive(
-                file, work, self._blobs.link, self.platform(None), only
+                file, work, self._blobs.link_if_whole, self.platform(None), only
             )
             while (
                 incoming := await asyncio.to_thread(next, incoming_images, None)
             ) is not None:
                 owners = {tag: self._catalog.find_by_name(tag) for tag in incoming.tags}
-                image = await self.add(msgspec.structs.replace(incoming, parent=""))
+                image = await self.add(
+                    msgspec.structs.replace(incoming, parent=""), trusted=verified
+                )
+                verified |= incoming.staged.keys()
                 parents[image.id] = incoming.parent
                 results += load_results(image, owners)
         await self._set_parents(parents)
@@ -317,8 +414,13 @@ class ImageStore:
         platform: str | None = None,
         progress: Callable[[Progress], None] = lambda _: None,
         peers: Peers = NO_PEERS,
+        *,
+        verify: bool = True,
     ) -> Image:
-        """Pull an image for a platform, from `peers` if they have it, and return it."""
+        """Pull an image for a platform, from `peers` if they have it, and return it.
+
+        `verify`: read and repair the parts that the store has. Known damage is always repaired.
+        """
         reference = parse_reference(name).tagged()
         wanted = self.platform(platform)
         progress(Progress(status=f"Pulling from {reference.path}", layer=reference.tag or ""))
@@ -332,11 +434,19 @@ class ImageStore:
             image = await self.add_names(
                 target.manifest.config.digest, target.tags, target.digests
             )
-            if image is None or (peers.made_here and not self.has_blob(target.named_digest)):
+            if image is not None and verify:
+                await self.verify(image.id)
+            is_damaged = image is not None and bool(self.lost_blobs(image.id))
+            is_other = peers.made_here and not self.has_blob(target.named_digest)
+            if image is None or is_damaged or is_other:
+                blobs = [layer.digest for layer in target.manifest.layers]
+                trusted = () if verify or is_damaged else blobs
+                await self._content.check_blobs(() if trusted else blobs)
                 incoming = await registry_pull.fetch(target, work)
-                image = await self.add(incoming, registry_pull.report_unpacked)
+                image = await self.add(incoming, registry_pull.report_unpacked, trusted=trusted)
             await registry_pull.finish(target)
         is_same = [record.id for record in previous if record is not None] == [image.id]
+        is_same = is_same and not is_damaged
         status = "Image is up to date for" if is_same else "Downloaded newer image for"
         if platform and (mismatch := platform_mismatch(image, name, wanted)):
             progress(Progress(status=f"WARNING: {mismatch}"))
@@ -345,19 +455,29 @@ class ImageStore:
         return image
 
     async def add(
-        self, incoming: IncomingImage, on_unpacked: OnLayer = lambda *_: None
+        self,
+        incoming: IncomingImage,
+        on_unpacked: OnLayer = lambda *_: None,
+        *,
+        trusted: Collection[str] = (),
     ) -> Image:
-        """Add an image: store its blobs, unpack its layers, then write its catalog record."""
+        """Add an image: store its blobs, unpack its layers, then write its catalog record.
+
+        Staged layers that the store has already are repaired, except the blobs in `trusted`.
+        """
         document = documents.parse_config(incoming.config)
         diff_ids = documents.check_layers(document, len(incoming.manifest.layers))
         blobs = {layer.digest for layer in incoming.manifest.layers}
         touched = {*incoming.documents, *blobs, *diff_ids}
         async with self._leased(touched):
-            await self._content.add(incoming, diff_ids, on_unpacked)
+            await self._content.add(incoming, diff_ids, on_unpacked, trusted)
             async with self._lock:
                 former = self._catalog.records.get(incoming.manifest.config.digest)
                 record = merge_record(former, incoming, self._now())
                 await self._write_catalog(self._catalog.with_record(record))
+                for blob in self._content.lost_blobs(former) if former else ():
+                    if not self._owners_of(blob):  # the image came in another compression
+                        await asyncio.to_thread(self.reports.end, self._blobs.path(blob))
                 return self._images[record.id]
 
     @asynccontextmanager
@@ -368,7 +488,11 @@ class ImageStore:
         layers = self._content.layers
         found = await asyncio.to_thread(layers.find_recipes, recipes)
         async with self._leased(set(found.values())):
-            yield {key: d for key, d in found.items() if layers.has(d) and self.has_blob(d)}
+            yield {
+                key: digest
+                for key, digest in found.items()
+                if self.has_blob(digest) and not await layers.looks_changed(digest)
+            }
 
     @asynccontextmanager
     async def _leased(self, digests: set[str]) -> AsyncIterator[None]:
@@ -393,6 +517,8 @@ class ImageStore:
 
         async def write() -> None:
             await asyncio.to_thread(self._file.write, catalog, frees=frees)
+            if _has_recovered(self._catalog) and not _has_recovered(catalog):
+                await asyncio.to_thread(self._file.end_report)
             self._catalog, self._images = catalog, images
 
         await uninterrupted(write())  # or blobs that only the file references would be swept
@@ -439,7 +565,14 @@ class ImageStore:
         return self._content.sweep(candidates, map(self._digests_of, reversed(records)))
 
     def _digests_of(self, record: ImageRecord) -> set[str]:
-        return self._content.digests_of(record, self._images[record.id])
+        image = self._images[record.id]
+        digests = self._content.digests_of(record, image)
+        if self._content.knows_parts(record, image):
+            return digests
+        # Any part may be its own, but what it shares only matters to its containers.
+        return digests | (
+            self._at_start if self._in_use.has_users(record.id) else self._unclaimed
+        )
 
     def platform(self, text: str | None) -> Platform:
         """Parse a platform. Missing parts are taken from this host's default."""
@@ -452,3 +585,7 @@ class ImageStore:
     async def temporary_directory(self) -> AsyncIterator[Path]:
         async with temporary_directory(self._tmp) as work:
             yield work
+
+
+def _has_recovered(catalog: Catalog) -> bool:
+    return any(record.is_recovered for record in catalog.records.values())

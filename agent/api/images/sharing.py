@@ -5,7 +5,7 @@ its ticket names (`agent.images.read_access`).
 """
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 
 import structlog
 from aiohttp import web
@@ -14,12 +14,13 @@ from msgspec.structs import replace
 from agent.api.images.relay import READER_HEADER, relay
 from agent.build.builder.step_keys import OwnSteps
 from agent.images import manifest as documents
+from agent.images.blobs import LostBlob
 from agent.images.image import Origin
 from agent.images.name_guard import is_loaded_by_admin
 from agent.images.read_access import ReadAccess, Reader
 from agent.images.registry.endpoints import HOLDER_HEADER
-from agent.images.shared_pulls import GrowingFile, complete_file
-from agent.images.sharing import is_part_of, offered_digest, origin_of, required_digest
+from agent.images.shared_pulls import complete_file
+from agent.images.sharing import is_part_of, origin_of, required_digest, whole_digest
 from agent.images.store import ImageStore
 from agent.images.trust.attachments import encode_artifact, signed_digest
 from shoal.common.engine_http.call import Call
@@ -34,6 +35,9 @@ from shoal.model.formats.image_reference import parse_reference
 _log = structlog.get_logger(__name__)
 
 _DIGEST = "Docker-Content-Digest"
+_SMALL = 1 << 20
+"""Larger blobs are verified while they are sent, and a damaged one is cut short."""
+_Chunks = Callable[[int, int], AsyncIterator[bytes]]
 
 
 class ImageSharingHandlers:
@@ -54,7 +58,7 @@ class ImageSharingHandlers:
         """
         name = call.text("image")
         try:
-            digest, details = offered_digest(self._images, name), self._details(name)
+            digest, details = whole_digest(self._images, name), self._details(name)
         except NotFound:
             if not call.flag("soon"):
                 raise
@@ -101,7 +105,7 @@ class ImageSharingHandlers:
     @handles(shoal_routes.BUILD_STEP_ALLOW)
     async def allow_step(self, call: Call) -> web.StreamResponse:
         """Confirm that a build step's image is here. Managers need no ticket for it."""
-        offered_digest(self._images, f"image@{call.parts['digest']}")
+        whole_digest(self._images, f"image@{call.parts['digest']}")
         return call.empty(204)
 
     @handles(shoal_routes.IMAGE_COPY)
@@ -129,7 +133,7 @@ class ImageSharingHandlers:
             path = self._images.blob_path(digest)
             if path.stat().st_size > documents.DOCUMENT_LIMIT:
                 raise NotFound(f"{digest} is a layer, not a manifest")
-            content = await asyncio.to_thread(path.read_bytes)
+            content = await asyncio.to_thread(self._images.read_document, digest)
         return web.Response(
             body=content,
             content_type=documents.media_type_of(content),
@@ -148,9 +152,15 @@ class ImageSharingHandlers:
             if (content := self._under_way.document(digest)) is not None:
                 return web.Response(body=content, headers=headers)
             if (found := await self._under_way.layer(digest)) is not None:
-                return await self._send(call, *found, headers)
-        path = self._images.blob_path(digest)
-        return await self._send(call, complete_file(path), path.stat().st_size, headers)
+                return await self._send(call, found[0].chunks, found[1], headers)
+        size = self._images.blob_path(digest).stat().st_size
+        if size <= _SMALL or "Range" in call.request.headers:
+            await self._images.require_whole([digest])
+            chunks = complete_file(self._images.blob_path(digest)).chunks
+            return await self._send(call, chunks, size, headers)
+        return await self._send(
+            call, lambda *_: self._images.checked_chunks(digest), size, headers
+        )
 
     async def _relay(self, call: Call, kind: str) -> web.StreamResponse:
         peer, holder = _peer(call), call.request.headers[HOLDER_HEADER]
@@ -165,7 +175,7 @@ class ImageSharingHandlers:
         return await relay(call.request, f"/v2/image/{kind}/{digest}", endpoint, reader.node)
 
     async def _send(
-        self, call: Call, file: GrowingFile, size: int, headers: Mapping[str, str]
+        self, call: Call, chunks: _Chunks, size: int, headers: Mapping[str, str]
     ) -> web.StreamResponse:
         """Send a file, possibly while this host is still downloading it.
 
@@ -187,9 +197,9 @@ class ImageSharingHandlers:
             return response
         try:
             with bulk_transfer():
-                async for chunk in file.chunks(begin, end):
+                async for chunk in chunks(begin, end):
                     await response.write(chunk)
-        except Unavailable as error:
+        except (Unavailable, LostBlob) as error:
             _log.info("layer transfer to a peer aborted", reason=str(error))
             if call.request.transport is not None:
                 call.request.transport.close()  # the reader falls back to the next node

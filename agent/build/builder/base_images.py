@@ -118,7 +118,7 @@ class BaseImages:
         if reference.digest is not None:  # a pull by digest may not need the registry
             await self._check_access(name, None)
         auth = await self._login(reference.domain)
-        pull = partial(self._images.pull, name, auth, platform or None)
+        pull = partial(self._images.pull, name, auth, platform or None, verify=False)
         image = await run_with_progress(pull, output.pull_progress)
         if platform:
             check_platform(image, name, parse_platform(platform))

@@ -7,14 +7,15 @@ the source's layers.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from agent.build.builder.manager_caches import ManagerCaches
-from agent.build.builder.remote_cache import RemoteCache, find_step, read_chunks, remake_step
+from agent.build.builder.remote_cache import RemoteCache, find_step, read_stored, remake_step
 from agent.build.builder.step_keys import key_of_image, keys_of_draft
+from agent.images.blobs import LostBlob
 from agent.images.image import Image
-from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.store import ImageStore
 from shoal.model.errors import NotFound
@@ -58,7 +59,12 @@ class BuildCache:
         it. Acquire the image before the next `await`, or a prune may delete it.
         """
         found = await self._search(parent, draft, is_constant=is_constant)
-        return found if found is not None and self._images.can_acquire(found.id) else None
+        if found is None:
+            return None
+        own = found.layers[len(parent.layers) if parent is not None else 0 :]
+        if own and not await self._images.can_reuse(found, own):
+            return None
+        return found if self._images.can_acquire(found.id) else None
 
     async def _search(
         self, parent: Image | None, draft: Draft, *, is_constant: bool
@@ -104,14 +110,13 @@ class BuildCache:
             if len(source.history) == length + len(step):
                 return source
             self._sources = [source]  # later steps must come from the same image
-            manifest, _ = self._images.manifest_and_config(source.id)
-            return await remake_step(
-                self._maker, parent, draft, step, manifest.layers, self._read
-            )
+            with suppress(LostBlob):  # it is reported, and the step runs again
+                manifest, _ = self._images.manifest_and_config(source.id)
+                read = partial(read_stored, self._images)
+                return await remake_step(
+                    self._maker, parent, draft, step, manifest.layers, read
+                )
         return None
-
-    def _read(self, layer: Descriptor) -> AsyncIterator[bytes]:
-        return read_chunks(self._images.blob_path(layer.digest))
 
 
 def _is_built_on(image: Image, base: Image) -> bool:

@@ -7,6 +7,7 @@ contexts are stored the same way, as caches of another kind.
 """
 
 import asyncio
+import os
 import shutil
 import threading
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -32,6 +33,7 @@ from shoal.common.aio.child_processes import child_process
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.random_values import new_hex_id
 from shoal.model.dockerfile.run_options import Sharing
 
@@ -63,6 +65,7 @@ class _Cache:
         self.record = record
         self.users = 0
         self.is_shared = False
+        self.is_inherited = False
         # steps that share the cache may finish at the same time
         self._saving = threading.Lock()
 
@@ -105,15 +108,19 @@ class CacheMounts:
         unusable = []
         for directory in self._directory.iterdir():
             try:
-                content = (directory / _RECORD).read_bytes()
-                record = msgspec.json.decode(content, type=_Record)
-            except (OSError, msgspec.MsgspecError):
+                record = read_json(directory / _RECORD, _Record)
+            except (OSError, DamagedFile) as error:
+                _log.warning("build cache is discarded", reason=str(error))
                 unusable.append(directory)
                 continue
-            if directory.suffix == _UNFINISHED or (directory / _CHANGING).exists():
+            if directory.suffix == _UNFINISHED or os.path.lexists(directory / _CHANGING):
+                unusable.append(directory)
+            elif not os.path.isdir(directory / _FILES):
+                _log.warning("build cache is discarded", reason=f"{directory} has no files")
                 unusable.append(directory)
             else:
                 self._caches[directory.name] = _Cache(directory, record)
+                self._caches[directory.name].is_inherited = True
         return unusable
 
     @asynccontextmanager
@@ -147,6 +154,12 @@ class CacheMounts:
             released.set()
             if cache.directory.name in self._caches:
                 await uninterrupted(asyncio.to_thread(cache.save))
+
+    def is_first_use(self, files: Path) -> bool:
+        """Whether a cache is from an earlier agent. True only at the first call for it."""
+        cache = self._caches[files.parent.name]
+        is_inherited, cache.is_inherited = cache.is_inherited, False
+        return is_inherited
 
     @asynccontextmanager
     async def changing(self, files: Path) -> AsyncIterator[None]:

@@ -5,6 +5,7 @@ on: those of failed builds, and of builds that exported their results to the cli
 """
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -58,9 +59,15 @@ class BuildCacheUsage:
 
     async def _describe(self, image: Image) -> CacheUsage:
         """Return a step's cache record, dated by blob mtime because of SOURCE_DATE_EPOCH."""
-        status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
-        made_at = datetime.fromtimestamp(status.st_mtime, UTC)
-        below = len(self._images.find(image.parent).layers) if image.parent else 0
+        made_at = self._clock.now()
+        with contextlib.suppress(NotFound):  # its configuration was found damaged
+            status = await asyncio.to_thread(self._images.blob_path(image.id).stat)
+            made_at = datetime.fromtimestamp(status.st_mtime, UTC)
+        below = (
+            len(self._images.find(image.parent, also_damaged=True).layers)
+            if image.parent
+            else 0
+        )
         return CacheUsage(
             id=image.id[_ID],
             description="".join(entry.created_by or "" for entry in image.history[-1:]),

@@ -4,6 +4,7 @@ Directories are named by their path from the root of the tree, such as `/a/b`; t
 Names are stored as bytes, because they need not be UTF-8.
 """
 
+import contextlib
 import os
 import zlib
 from collections.abc import Mapping, Sequence
@@ -13,7 +14,9 @@ import msgspec
 import structlog
 from typing_extensions import override
 
+from agent.disk.tree_removal import remove_path
 from agent.images.layers import digests_file
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 
 _log = structlog.get_logger(__name__)
 _CHECKSUM = 4
@@ -48,8 +51,13 @@ class _DigestFile:
         self.is_changed = False
         self.directories: dict[bytes, _Directory | msgspec.Raw] = {}
         try:
-            content = memoryview(path.read_bytes())
+            content = memoryview(read_checked(path, bytes))
         except FileNotFoundError:
+            return
+        except DamagedFile as damage:
+            _log.warning("damaged file is rebuilt", path=str(path), reason=damage.cause)
+            with contextlib.suppress(OSError):  # on a read-only disk, saving fails anyway
+                remove_path(path)
             return
         if content[_CHECKSUM:] and content[:_CHECKSUM] == _checksum(content[_CHECKSUM:]):
             stored = msgspec.msgpack.decode(content[_CHECKSUM:], type=dict[bytes, msgspec.Raw])

@@ -12,7 +12,7 @@ import structlog
 from msgspec.structs import replace
 
 from agent.build.builder.cached_images import RepositorySource, read_images
-from agent.build.builder.remote_cache import RemoteCache, read_chunks
+from agent.build.builder.remote_cache import RemoteCache, read_stored
 from agent.build.builder.step_keys import keys_of_draft
 from agent.images.image import Image
 from agent.images.manifest import Descriptor
@@ -74,7 +74,7 @@ class ManagerCaches:
 
             def read(layer: Descriptor) -> AsyncIterable[bytes]:
                 if self._images.has_blob(layer.digest):  # already pulled with a service's image
-                    return read_chunks(self._images.blob_path(layer.digest))
+                    return read_stored(self._images, layer)
                 return source.layer(layer)
 
             found = await read_images(source, step.manifest, draft.platform)

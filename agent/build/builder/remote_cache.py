@@ -14,6 +14,7 @@ import structlog
 from agent.images.image import HistoryEntry, Image, ImageDocument, next_step
 from agent.images.manifest import Descriptor
 from agent.images.new_image import Draft, ImageMaker
+from agent.images.store import ImageStore
 from shoal.common.aio.uninterrupted import open_in_thread
 from shoal.model.errors import ClusterError
 
@@ -62,6 +63,13 @@ async def read_chunks(file: Path) -> AsyncIterator[bytes]:
     with await open_in_thread(lambda: file.open("rb")) as content:
         while chunk := await asyncio.to_thread(content.read, _CHUNK):
             yield chunk
+
+
+async def read_stored(images: ImageStore, layer: Descriptor) -> AsyncIterator[bytes]:
+    """Yield a layer of the store; raise LostBlob rather than build with a damaged one."""
+    await images.require_whole([layer.digest])
+    async for chunk in read_chunks(images.blob_path(layer.digest)):
+        yield chunk
 
 
 def find_step(

@@ -18,6 +18,7 @@ from agent.build.builder.sources import read_file
 from agent.build.buildkit.file_lists import SECOND, changed_paths, check_tree
 from agent.build.buildkit.file_sync import Chunk, FileTransfer
 from agent.disk import state_files
+from agent.disk.tree_removal import remove_path
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.model.build_protocol import CAPABILITY, ListedFile
 from shoal.model.errors import FailedPrecondition, InvalidArgument
@@ -78,7 +79,7 @@ class _Update:
         _check_size(sum(file.size for file in now if file.is_regular))
         if not before:
             state_files.empty(root)
-            _digests_file(root).unlink(missing_ok=True)
+            remove_path(_digests_file(root))
         self._root = str(root)
         self._digests = ContextDigests(_digests_file(root))
         self._begun: set[str] = set()

@@ -133,8 +133,7 @@ class Exporter:
 
         From now on, it is listed even without a name.
         """
-        stored = self._images.blob_path(image.manifest_digest)
-        content = await asyncio.to_thread(stored.read_bytes)
+        content = await asyncio.to_thread(self._images.read_document, image.manifest_digest)
         wanted = reformat(content, output.format)
         if wanted == content and not image.is_cache:
             return image
@@ -202,7 +201,7 @@ _TITLES: Mapping[str, str] = {
 
 
 def _media_type(images: ImageStore, image: Image) -> str:
-    return documents.media_type_of(images.blob_path(image.manifest_digest).read_bytes())
+    return documents.media_type_of(images.read_document(image.manifest_digest))
 
 
 def _describe(manifest: Descriptor) -> dict[str, str]:

@@ -18,8 +18,12 @@ from agent.build.builder.source_reader import Origin
 from agent.build.buildkit.directory_copy import origin_of, update_copy
 from agent.build.buildkit.file_lists import unverified_paths
 from agent.build.buildkit.file_sync import FileTransfer
+from agent.disk.tree_removal import remove_path
+from agent.images.layer_comparison import measure
+from agent.images.steps import run_steps
 from agent.runtime.oci.pidfd import boot_id
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from shoal.model.build_protocol import ListedFile
 
 _MAX_COPIES = 50
@@ -77,6 +81,8 @@ class KeptContexts:
         root, file = directory / "tree", directory / "listing"
         files = await transfer.read_list()
         before = await asyncio.to_thread(_read_listing, file) if self._use_cache else []
+        if self._caches.is_first_use(directory) and before and await _has_changed(root, file):
+            before = []
         unverified = await asyncio.to_thread(unverified_paths, files)
         if not before or before != files or unverified:
             await self._caches.trim(LOCAL_SOURCE, _MAX_COPIES, _MAX_AGE)
@@ -86,13 +92,20 @@ class KeptContexts:
         return origin_of(root)
 
 
+async def _has_changed(root: Path, listing: Path) -> bool:
+    """Whether something has damaged a copy after its listing was written."""
+    _, count, changed_at = await run_steps(measure(root))
+    return not count or changed_at > (await asyncio.to_thread(listing.stat)).st_mtime_ns
+
+
 def _read_listing(file: Path) -> list[ListedFile]:
     try:
-        listing = msgspec.msgpack.decode(file.read_bytes(), type=_Listing)
-    except (FileNotFoundError, msgspec.MsgspecError):
+        listing = read_checked(file, msgspec.msgpack.Decoder(_Listing).decode)
+    except (FileNotFoundError, DamagedFile):
         return []
     return listing.files if listing.boot == boot_id() else []
 
 
 def _write_listing(file: Path, files: list[ListedFile]) -> None:
+    remove_path(file)  # it may be damaged
     file.write_bytes(msgspec.msgpack.encode(_Listing(boot_id(), files)))

@@ -15,10 +15,11 @@ from pathlib import Path
 import msgspec
 
 from agent.images.blobs import BlobStore
-from agent.images.catalog import Catalog, ImageRecord
+from agent.images.catalog import ImageRecord
 from agent.images.trust.policy import Policy, Reject, Rule, find_rule, parse_policy
 from agent.images.trust.requirement_check import find_objection, needs_signatures
 from agent.images.trust.signatures import Evidence, Signature
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
@@ -34,18 +35,18 @@ class ImageTrust:
 
     Args:
         file: the policy; empty: `DEFAULT_POLICY` if it exists.
-        catalog: returns the current catalog.
+        find: looks up a local image, as `Catalog.find` does.
     """
 
     def __init__(
         self,
         file: str,
         blobs: BlobStore,
-        catalog: Callable[[], Catalog],
+        find: Callable[[str], tuple[ImageRecord, Reference | None]],
     ) -> None:
         self._file = file
         self._blobs = blobs
-        self._catalog = catalog
+        self._find = find
 
     async def check(self, text: str) -> None:
         """Check a local image before it is used by this name or id.
@@ -56,7 +57,7 @@ class ImageTrust:
             PermissionDenied: names the rule that rejects it, and a rule that would accept it.
             NotFound: this host has no such image.
         """
-        record, reference = self._catalog().find(text)
+        record, reference = self._find(text)
         names: Sequence[Reference | None] = [reference]
         if reference is None:
             names = [parse_reference(name) for name in (*record.tags, *record.digests)] or [
@@ -71,7 +72,7 @@ class ImageTrust:
         their own name rejects them.
         """
         if is_uploaded(text):
-            self._catalog().find(text)
+            self._find(text)
             rule = await asyncio.to_thread(self._rule, parse_reference(text), text)
             if rule is None or not rule.scope.startswith(parse_reference(text).domain):
                 return
@@ -127,22 +128,19 @@ class ImageTrust:
             return
         file = self._blobs.signatures_path(image_id)
         replace_file(file, msgspec.json.encode(evidence))
+        self._blobs.reports.end(file)
         if not self._blobs.has(image_id):  # the image was removed meanwhile
             file.unlink(missing_ok=True)
 
     def evidence_for(self, image_id: str) -> Evidence:
         """Return a local image's saved signatures and their digests. Blocking."""
         try:
-            content = self._blobs.signatures_path(image_id).read_bytes()
-            return msgspec.json.decode(content, type=Evidence)
+            return read_json(self._blobs.signatures_path(image_id), Evidence)
         except FileNotFoundError:
             return Evidence()
-        except msgspec.MsgspecError as error:
-            file = self._blobs.signatures_path(image_id)
-            raise PermissionDenied(
-                f"the signatures in {file} are damaged ({error}): remove the file and pull the"
-                " image again"
-            ) from error
+        except DamagedFile as damage:  # it counts as unsigned, and a pull looks for signatures
+            self._blobs.reports.lost_signatures(damage)
+            return Evidence()
 
     def _check(self, record: ImageRecord, names: Sequence[Reference | None], text: str) -> None:
         refusals = []

@@ -28,6 +28,7 @@ _log = structlog.get_logger(__name__)
 
 _IN_PLACE = "file/"
 _SET_ASIDE = "file/damaged/"
+_MISSING = "missing-file/"
 _NOTE = "problem.json"
 
 
@@ -102,6 +103,28 @@ class DamagedFiles:
         self._problems.report(note)
         return True
 
+    def is_set_aside(self, file: Path) -> bool:
+        return self._directory_for(file).exists()
+
+    def report_missing(self, file: Path, effect: str, remedies: Sequence[Remedy]) -> None:
+        """Report that a needed file is gone, unless it is reported as damaged.
+
+        The report ends when the file is `repaired`, or at a reboot.
+        """
+        if self.is_set_aside(file) or os.path.lexists(file):
+            return
+        name = self._name(file)
+        self._problems.report(
+            HostProblem(
+                id=_MISSING + name,
+                kind=ProblemKind.CANNOT_START,
+                severity=Severity.WARNING,
+                title=f"The file {name} is missing",
+                reason=f"{file} is missing. {effect}",
+                remedies=tuple(remedies),
+            )
+        )
+
     def repaired(self, file: Path) -> None:
         """End the report about a file, and delete what was set aside. Cheap without either."""
         directory = self._directory_for(file)
@@ -109,6 +132,7 @@ class DamagedFiles:
             shutil.rmtree(directory, ignore_errors=True)
             self._problems.end(_SET_ASIDE + directory.name)
         self._problems.end(_IN_PLACE + self._name(file))
+        self._problems.end(_MISSING + self._name(file))
 
     def problems(self) -> tuple[HostProblem, ...]:
         """Return the host's problems of all kinds, with those about files up to date."""

@@ -94,6 +94,16 @@ async def test_pushed_image_can_be_pulled_again(store: ImageStore, registry: str
     assert (await store.pull(f"{name}:1", AUTH)).id == loaded.image.id
 
 
+async def test_damaged_layer_is_not_pushed(store: ImageStore, registry: str) -> None:
+    name, layer = f"{registry}/damaged:1", tar(entry("a", b"right"))
+    await store.load(pieces(docker_archive(layer, tags=(name,))))
+    store.blob_path(sha(layer)).write_bytes(layer.replace(b"right", b"wrong"))
+    with pytest.raises(NotFound, match="is missing or damaged"):
+        await Pusher(store).push(parse_reference(name), AUTH, lambda _: None)
+    with pytest.raises(NotFound):
+        await store.puller.describe(name, AUTH)
+
+
 @pytest.mark.release
 @pytest.mark.parametrize("moods", [[502, 504], [0, 0], [503, 0]])
 async def test_layer_upload_is_retried_after_temporary_errors(

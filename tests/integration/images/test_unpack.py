@@ -16,8 +16,10 @@ import pytest
 
 from agent.images import layers, unpacker
 from agent.images.blobs import BlobStore
+from agent.images.damage_reports import DamageReports
 from agent.images.layers import LayerLimits, LayerStore
 from agent.images.manifest import Descriptor
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.model.errors import InvalidArgument
 from tests.unit.agent.images.crafting import entry, folder, packed, sha, tar
 
@@ -36,7 +38,7 @@ class Bench:
     def __init__(self, root: Path) -> None:
         self.tmp = root / "tmp"
         self.tmp.mkdir()
-        self.blobs = BlobStore(root / "blobs")
+        self.blobs = BlobStore(root / "blobs", DamageReports(DamagedFiles(root, root)))
         self.blobs.prepare()
         self.layers = LayerStore(root / "layers", self.tmp, self.blobs, LIMITS)
         self.layers.prepare()
