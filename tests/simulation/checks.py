@@ -283,6 +283,14 @@ class UniqueResources:
         for task in self._truth.view.tasks_of_node(node):
             if task.ended or not task.wanted or task.status.state < TaskState.ASSIGNED:
                 continue
+            old = self._truth.view.task(task.replaces) if task.replaces else None
+            if (
+                task.desired_state is TaskState.READY
+                and old
+                and old.wanted
+                and old.node_id == node
+            ):
+                continue  # it binds no port until the task that it replaces has stopped
             endpoint = task.service_spec.endpoint_spec
             for port in endpoint.ports if endpoint is not None else ():
                 if not is_host_port(port) or not port.published_port:

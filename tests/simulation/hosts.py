@@ -25,6 +25,7 @@ from shoal.model.assignment import (
     NetworkEndpoint,
     Stamp,
 )
+from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.errors import PermissionDenied
 from shoal.model.ids import ClusterID, NetworkID, NodeID, TaskID
 from shoal.model.objects import EPOCH, EngineDescription, NodeDescription, NodeReport
@@ -37,7 +38,7 @@ from tests.simulation.virtual_time import VirtualClock
 
 CLUSTER = ClusterID("cluster")
 NO_STAMP = Entry().stamp
-_NO_ENGINE = EngineDescription()
+_NO_ENGINE = EngineDescription(plugins=((OWN_CAPABILITIES[0], "IMAGE_FIRST"),))
 
 
 class _MemoryJournal(Journal):
