@@ -11,6 +11,7 @@ from agent.api.cluster import ClusterGateway
 from agent.api.log_search import LogSearchHandler
 from agent.api.metrics import MetricsHandler
 from agent.config import AgentConfig
+from agent.disk.disk_watch import DiskWatch
 from agent.engine.engine import Engine
 from agent.metrics.chart_file import ChartFile
 from agent.metrics.listener import serve_metrics
@@ -49,7 +50,9 @@ def observe_host(
         MetricsHandler(recorder.meter, manager, hostname),
         LogSearchHandler(engine, hostname),
     )
+    parts = (config.images, config.containers, config.volumes, config.state / "etcd")
     loops: dict[str, Callable[[], Awaitable[None]]] = {
+        "disks": DiskWatch(config.state, parts, HostProblems(config.run)).run,
         "charts": recorder.run,
         "log archive": engine.log_archive.run,
         "recent activity": activity.run,

@@ -5,15 +5,20 @@ until the last child has exited, so two managers or etcd processes never share d
 `shoal.supervisor.run`.
 """
 
+import errno
 import fcntl
 import os
 import shlex
 import time
 from pathlib import Path
 
+import structlog
+
 from shoal.common.clock import monotonic
 from shoal.common.linux.process_files import START_TIME, STATE, stat_fields
 from shoal.model.errors import FailedPrecondition
+
+_log = structlog.get_logger(__name__)
 
 # The kernel kills the children at once, but etcd may still be in a slow fsync.
 _WAIT_SECONDS = 10.0
@@ -28,7 +33,7 @@ def lock_directory(directory: Path) -> int:
             still do.
     """
     path = directory / "host.lock"
-    descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    descriptor = _open(path)
     deadline = monotonic() + _WAIT_SECONDS
     while not _try_lock(descriptor):
         holder = os.pread(descriptor, 64, 0).decode(errors="replace")
@@ -45,9 +50,22 @@ def lock_directory(directory: Path) -> int:
                 f" them (`fuser {shlex.quote(str(path))}` lists them) and start again"
             )
         time.sleep(_POLL_SECONDS)
-    os.ftruncate(descriptor, 0)
-    os.pwrite(descriptor, f"{os.getpid()} {_start_time(os.getpid())}".encode(), 0)
+    try:
+        os.ftruncate(descriptor, 0)
+        os.pwrite(descriptor, f"{os.getpid()} {_start_time(os.getpid())}".encode(), 0)
+    except OSError as error:  # the lock holds; only the error for a second host lacks the pid
+        _log.warning("cannot write to the lock file", path=str(path), reason=error.strerror)
     return descriptor
+
+
+def _open(path: Path) -> int:
+    """Open the lock file. On a read-only disk, an existing one can still be locked."""
+    try:
+        return os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+    except OSError as error:
+        if error.errno != errno.EROFS or not path.exists():
+            raise FailedPrecondition(f"cannot write {path}: {error.strerror}") from error
+    return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
 
 def _try_lock(descriptor: int) -> bool:

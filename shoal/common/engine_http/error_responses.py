@@ -10,12 +10,16 @@ from shoal.common.engine_http.error_statuses import status_of
 from shoal.common.error_text import printable
 from shoal.model.errors import ClusterError, InvalidArgument, ResourceExhausted, Unavailable
 
+_NO_WRITES = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
+
 
 def disk_full_error(error: Exception) -> ClusterError | None:
-    """Return the error for a client if this host's disk is full; None for other errors."""
-    if not isinstance(error, OSError) or error.errno not in (errno.ENOSPC, errno.EDQUOT):
+    """Return the error for a client if this host's disk is full or read-only; else None."""
+    if not isinstance(error, OSError) or error.errno not in _NO_WRITES:
         return None
     where = f"write {error.filename}: " if error.filename else ""
+    if error.errno == errno.EROFS:
+        return ResourceExhausted(f"{where}read-only file system: check this host's disk")
     return ResourceExhausted(f"{where}no space left on device: free disk space on this host")
 
 

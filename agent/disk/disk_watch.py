@@ -1,0 +1,107 @@
+"""Reports the disks of the state directory that do not accept writes.
+
+A disk can refuse writes while its mount flags and free space look fine: after an I/O error,
+under a quota, or when btrfs has no room for metadata. So a small file is written as a test.
+"""
+
+import asyncio
+import errno
+import os
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from shlex import quote
+
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.clock import monotonic
+from shoal.common.host.host_problems import HostProblems
+from shoal.common.linux.disk_space import full_disk_warning
+from shoal.model.api.host_problems import HostProblem, Remedy
+from shoal.model.api.problems import ProblemKind, Severity
+
+OF_DISK = "disk/"
+_LOOK_SECONDS = 5.0
+_WRITE_SECONDS = 20.0
+"""The interval of test writes while all is well; each one wears flash memory a little."""
+_EFFECTS = (
+    "Running containers are left alone, but no task can start and no image can be pulled."
+)
+_KERNEL_LOG = Remedy(
+    label="Look for disk errors in the kernel's log", command="dmesg -T -l err"
+)
+
+
+class DiskWatch:
+    """Checks the disk of `state`, and those that are mounted at `parts` of it."""
+
+    def __init__(self, state: Path, parts: Sequence[Path], problems: HostProblems) -> None:
+        self._state = state
+        self._parts = parts
+        self._problems = problems
+
+    async def run(self) -> None:
+        """Check until cancelled."""
+        write_at = 0.0
+        while True:
+            if monotonic() >= write_at or await run_in_dedicated_thread(self._is_read_only):
+                is_well = await run_in_dedicated_thread(self.check)
+                write_at = monotonic() + (_WRITE_SECONDS if is_well else 0)
+            await asyncio.sleep(_LOOK_SECONDS)
+
+    def check(self) -> bool:
+        """Write to each disk, and report or end its problem; return whether all are well."""
+        found = [problem for disk in self._disks() if (problem := self._problem_of(disk))]
+        self._problems.report_all(OF_DISK, found)
+        return not found
+
+    def _is_read_only(self) -> bool:
+        return not os.access(self._state, os.W_OK)
+
+    def _disks(self) -> Iterator[Path]:
+        """Yield one directory of each mount."""
+        yield self._state
+        yield from (part for part in self._parts if os.path.ismount(part) or part.is_symlink())
+
+    def _problem_of(self, directory: Path) -> HostProblem | None:
+        try:
+            with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
+                file.write(b"0")
+                os.fdatasync(file.fileno())
+        except OSError as error:
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                return _unwritable(directory, error)
+            # The managers see the state directory's free space in the host's usage.
+            is_known = directory == self._state and full_disk_warning(str(directory))
+            return None if is_known else _full(directory, error)
+        return None
+
+
+def _full(directory: Path, error: OSError) -> HostProblem:
+    look = f"df -h {quote(str(directory))}; df -i {quote(str(directory))}"
+    return HostProblem(
+        id=f"{OF_DISK}full{directory}",
+        kind=ProblemKind.DISK_FILLING,
+        severity=Severity.ERROR,
+        title=f"The disk of {directory} is full",
+        reason=f"A write to it failed: {error.strerror}. {_EFFECTS}",
+        remedies=(
+            Remedy(label="Check its bytes, inodes and quota, and free some", command=look),
+        ),
+    )
+
+
+def _unwritable(directory: Path, error: OSError) -> HostProblem:
+    is_read_only = error.errno == errno.EROFS
+    remount = Remedy(
+        label="If there are none, mount it read-write; else check or replace the disk",
+        command=f'mount -o remount,rw "$(stat -c %m {quote(str(directory))})"',
+    )
+    return HostProblem(
+        id=f"{OF_DISK}{'read-only' if is_read_only else 'failing'}{directory}",
+        kind=ProblemKind.DISK_FILLING,
+        severity=Severity.ERROR,
+        title=f"The disk of {directory} {'is read-only' if is_read_only else 'is failing'}",
+        reason=f"A write to it failed: {error.strerror}. {_EFFECTS} Shoal recovers by itself"
+        " when the disk accepts writes again.",
+        remedies=(_KERNEL_LOG, remount) if is_read_only else (_KERNEL_LOG,),
+    )

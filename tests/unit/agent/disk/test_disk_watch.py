@@ -1,0 +1,29 @@
+"""A disk that refuses writes is a problem of its host for as long as it does."""
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+
+from agent.disk.disk_watch import DiskWatch
+from shoal.common.host.host_problems import HostProblems
+
+
+@pytest.mark.parametrize(
+    ("number", "state"),
+    [(errno.EROFS, "is read-only"), (errno.EIO, "is failing"), (errno.EDQUOT, "is full")],
+)
+def test_refused_write_is_named_until_it_works(tmp_path: Path, monkeypatch, number, state):
+    def refuse(_: int) -> None:
+        raise OSError(number, os.strerror(number))
+
+    problems, disk = HostProblems(tmp_path / "run"), tmp_path / "state"
+    disk.mkdir()
+    watch = DiskWatch(disk, [disk / "volumes"], problems)
+    with monkeypatch.context() as faulty:
+        faulty.setattr(os, "fdatasync", refuse)
+        assert not watch.check()
+    assert [problem.title for problem in problems.all()] == [f"The disk of {disk} {state}"]
+    assert watch.check()
+    assert (problems.all(), list(disk.iterdir())) == ((), [])
