@@ -104,6 +104,7 @@ class ActiveManager:
             random.ids,
             config.manager_address,
         )
+        registrar.clock_reports = parts.operations.clock_reports
         self._join_listener = JoiningListener(
             registrar, host.identity, agent_port=config.agent_port
         )

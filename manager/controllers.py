@@ -24,7 +24,7 @@ from manager.images import copies, prefetch
 from manager.ingress.certificates.schedule import affects_plan
 from manager.ingress.dns.events import affects_dns_records, has_dns_records
 from manager.ingress.exposed_ports import ExposedPortsFinder, affects_exposed_ports
-from manager.membership import leader_failover, manager_addresses
+from manager.membership import leader_failover, manager_addresses, own_clock
 from manager.membership.autolock import follow_autolock
 from manager.membership.demotion import Demotions
 from manager.membership.node_copies import NodeCopies
@@ -45,6 +45,7 @@ from manager.store.encryption import Sealer
 from manager.view import View, has_mesh
 from manager.wiring import Host, ManagerParts
 from shoal.common.aio.backoff import Backoff
+from shoal.common.host.host_problems import HostProblems
 from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.volume_transfer import VolumeHold
@@ -120,9 +121,9 @@ def _node_copies(m: ManagerParts, c: Context) -> Reconcile:
     return NodeCopies(m.memory, c.commit, m.clock, probes, m.host.config.agent_port).reconcile
 
 
-def _own_records(m: ManagerParts, _: Context) -> Reconcile:
-    host, config, update = m.host, m.host.config, manager_addresses.update_own_records
-    certificates = OwnCertificates(
+def _own_certificates(m: ManagerParts) -> OwnCertificates:
+    host, config = m.host, m.host.config
+    return OwnCertificates(
         m.authorities,
         m.memory,
         host.identity,
@@ -131,7 +132,18 @@ def _own_records(m: ManagerParts, _: Context) -> Reconcile:
         config.address,
         m.clock,
     )
-    own = partial(update, certificates, config, m.node, m.kv, m.members, m.managers)
+
+
+def _own_clock(m: ManagerParts, _: Context) -> Reconcile:
+    config, reports = m.host.config, m.operations.clock_reports
+    own = own_clock.OwnClock(m.node, m.memory, m.clock, HostProblems(config.run), reports)
+    check = partial(own.check, _own_certificates(m))
+    return partial(manager_addresses.unless_elsewhere, m.memory, m.node, config.address, check)
+
+
+def _own_records(m: ManagerParts, _: Context) -> Reconcile:
+    config, update = m.host.config, manager_addresses.update_own_records
+    own = partial(update, _own_certificates(m), config, m.node, m.kv, m.members, m.managers)
     return partial(manager_addresses.unless_elsewhere, m.memory, m.node, config.address, own)
 
 
@@ -451,6 +463,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         retry=_every(raft_log.CHECK_SECONDS),
     ),
     Controller("own records", Scope.HOST, _own_records),
+    Controller("own clock", Scope.HOST, _own_clock, start_after=own_clock.CHECK_SECONDS),
     Controller(
         "autolock",
         Scope.HOST,

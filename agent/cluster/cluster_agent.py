@@ -205,14 +205,16 @@ class ClusterAgent:
             return
         self.set_managers(managers)
         if 0 < applied < incarnation:
-            if self._session is not None:
-                self._session.end(
-                    Unavailable(
-                        "the cluster was restored or recreated with --force-new-cluster"
-                    )
-                )
+            self.end_session(
+                Unavailable("the cluster was restored or recreated with --force-new-cluster")
+            )
             stamp = Stamp(incarnation=incarnation, epoch=0, revision=0)
             await self._worker.raise_stamp(stamp, ManagerSet(managers=tuple(managers)))
+
+    def end_session(self, reason: ClusterError) -> None:
+        """End the current session, if there is one; the agent then opens another."""
+        if self._session is not None:
+            self._session.end(reason)
 
     def host_state(self) -> HostState:
         """Return this node's tasks and assignments, for a manager that restores a backup."""

@@ -17,7 +17,8 @@ from manager.access.ownership import (
 )
 from manager.access.visible_objects import VisibleObjects
 from manager.view import View
-from shoal.common.engine_http.callers import caller_apps
+from shoal.common.engine_http.callers import caller_apps, current_caller
+from shoal.model.access.records import OF_USER
 from shoal.model.api.alerts import AlertsStatus
 from shoal.model.api.hosts import Inventory
 from shoal.model.api.problems import OF_GIT, Problem, ProblemKind
@@ -36,11 +37,19 @@ def service_names(view: View) -> dict[str, datetime]:
 
 
 def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
-    """Keep the problems of the caller's services and domains, and a lost quorum."""
+    """Keep the problems of the caller's services and domains, and a lost quorum.
+
+    Only admins see the problems of other users.
+    """
+    of_caller = OF_USER + current_caller().name
+    if current_caller().is_limited:
+        problems = tuple(
+            p for p in problems if p.id == of_caller or not p.id.startswith(OF_USER)
+        )
     if not (apps := caller_apps()):
         return problems
     own = service_names(view)
-    ids = {f"certificate/{domain}" for domain in domains_of(view, apps)}
+    ids = {of_caller, *(f"certificate/{domain}" for domain in domains_of(view, apps))}
     kept = []
     for problem in problems:
         services = tuple(name for name in problem.services if name in own)

@@ -11,7 +11,7 @@ from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
 from manager.view import View, manager_contacts, managers_in
 from shoal.common.clock import Clock
-from shoal.common.pki.certificates import load_chain, new_key_pem
+from shoal.common.pki.certificates import BACKDATE, load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, AppUser, User
 from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import InvalidArgument
@@ -111,7 +111,8 @@ class Settings:
             )
         names = {*_TUNNEL_NAMES, *self.addresses(), *self._hostnames(), *settings.extra_names}
         names.update(self._names_on_mesh())
-        if names.issubset(settings.names) and now < settings.renew_at:
+        has_begun = settings.renew_at - _RENEW_AFTER - BACKDATE <= now
+        if names.issubset(settings.names) and has_begun and now < settings.renew_at:
             return settings
         addresses = set(filter(is_ip_address, names))
         key = new_key_pem()

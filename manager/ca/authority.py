@@ -8,7 +8,7 @@ what may be signed; root rotation is in `rotation_steps`.
 
 import ipaddress
 from collections.abc import Sequence
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 from typing import ClassVar, Self
 
 from cryptography import x509
@@ -35,6 +35,11 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument, PermissionDe
 DEFAULT_LIFETIME = timedelta(days=90)
 MINIMUM_LIFETIME = timedelta(hours=1)
 ROOT_LIFETIME = timedelta(days=20 * 365)
+_ALWAYS = datetime(1970, 1, 1, tzinfo=UTC)
+"""The start of roots and etcd's certificates. Nothing could renew them if they were signed
+while the clock was ahead."""
+_EARLIEST_ROOT = datetime(2020, 1, 1, tzinfo=UTC)
+"""A root that is created with an unset clock counts its lifetime from here."""
 
 _SERVER, _CLIENT = ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH
 _CURVES = ("secp256r1", "secp384r1", "secp521r1")
@@ -81,8 +86,8 @@ class _Root:
             .issuer_name(subject)
             .public_key(key.public_key())
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - BACKDATE)
-            .not_valid_after(now + ROOT_LIFETIME)
+            .not_valid_before(_ALWAYS)
+            .not_valid_after(max(now, _EARLIEST_ROOT) + ROOT_LIFETIME)
             .add_extension(x509.BasicConstraints(ca=True, path_length=1), critical=True)
             .add_extension(_usage(signs_certificates=True), critical=True)
             .add_extension(
@@ -99,6 +104,7 @@ class _Root:
         now: datetime,
         lifetime: timedelta,
         purposes: Sequence[x509.ObjectIdentifier] = (_SERVER, _CLIENT),
+        since: datetime | None = None,
     ) -> bytes:
         """Sign a certificate; it never outlives the root."""
         if lifetime < MINIMUM_LIFETIME:
@@ -114,7 +120,7 @@ class _Root:
             .issuer_name(self.certificate.subject)
             .public_key(key)
             .serial_number(x509.random_serial_number())
-            .not_valid_before(now - BACKDATE)
+            .not_valid_before(since or now - BACKDATE)
             .not_valid_after(min(now + lifetime, self.certificate.not_valid_after_utc))
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
             .add_extension(_usage(signs_certificates=False), critical=True)
@@ -207,8 +213,9 @@ class EtcdAuthority(_Authority):
             requested_key(csr_pem),
             _name(subject.node_id, ETCD_UNIT, subject.cluster_id),
             _alternative_names((subject.node_id,), subject.addresses),
-            now,
+            max(now, _EARLIEST_ROOT),
             ROOT_LIFETIME,
+            since=_ALWAYS,
         )
 
 

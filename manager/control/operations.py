@@ -6,6 +6,7 @@ from collections.abc import Callable
 from manager.audit.stored_log import StoredLog
 from manager.ca.tokens import RandomBytes
 from manager.control.certificates import Certificates
+from manager.control.clock_reports import ClockReports
 from manager.control.cluster import ClusterSettings
 from manager.control.ingress import IngressSwitch
 from manager.control.mesh_members import MeshMembers
@@ -64,6 +65,7 @@ class Operations:
         """Returns the load on a service; set by the wiring."""
         self.probe_service: ProbeService
         """Requests a service's URLs and ports on the nodes; set by the wiring."""
+        self.clock_reports = ClockReports()
         self.audit = StoredLog(store, me, clock)
         self.writer = writer = StoreWriter(store, memory, barrier, self.ids, self.audit)
         self.services = Services(

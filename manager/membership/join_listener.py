@@ -2,9 +2,9 @@
 
 It serves the cluster's root CAs, a certificate in exchange for a join token, and a new
 certificate for a node whose old one expired while it was offline. A host outside a mesh first
-gets a mesh address for its token. Anyone can connect, so everything is limited: connections in
-total and per IP address, handshake time, connection time, body size, and the request rate per
-IP address. `JoiningBackend` makes the changes to the cluster.
+gets a mesh address for its token. Nodes compare their clocks here. Anyone can connect, so
+everything is limited: connections in total and per IP address, handshake time, connection time,
+body size, and the request rate per IP address. `JoiningBackend` changes the cluster.
 """
 
 import asyncio
@@ -28,12 +28,15 @@ from shoal.common.aio.rate_limit import Rate, RateLimit
 from shoal.common.clock import monotonic
 from shoal.common.cluster.join_wire import (
     CERTIFICATES_PATH,
+    CLOCK_PATH,
     MAX_REQUEST_BYTES,
     MESH_MEMBERS_PATH,
     RENEWALS_PATH,
     ROOTS_PATH,
     CertificateAnswer,
     CertificateRequest,
+    ClockAnswer,
+    ClockRequest,
     MemberAnswer,
     MemberRequest,
     RenewalRequest,
@@ -124,6 +127,15 @@ class JoiningBackend(Protocol):
             Unauthenticated: the expired certificate is not from this cluster.
             NotFound: the node was removed.
             PermissionDenied: the node is connected, so it has a newer certificate.
+        """
+        ...
+
+    def compare_clock(self, request: ClockRequest) -> ClockAnswer:
+        """Return this manager's time, and note the difference that a node reports.
+
+        Raises:
+            Unauthenticated: the report is not signed by a node of this cluster.
+            NotFound: the node was removed.
         """
         ...
 
@@ -246,6 +258,7 @@ class JoiningListener:
         application.router.add_post(CERTIFICATES_PATH, self._certificate)
         application.router.add_post(RENEWALS_PATH, self._renewal)
         application.router.add_post(MESH_MEMBERS_PATH, self._member)
+        application.router.add_post(CLOCK_PATH, self._clock)
         return application
 
     @web.middleware
@@ -310,6 +323,9 @@ class JoiningListener:
             address=host.address,
         )
         return _answer(signed)
+
+    async def _clock(self, request: web.Request) -> web.StreamResponse:
+        return _json(self._backend.compare_clock(_decoded(await request.read(), ClockRequest)))
 
     async def _renewal(self, request: web.Request) -> web.StreamResponse:
         body = _decoded(await request.read(), RenewalRequest)

@@ -5,10 +5,15 @@ from collections.abc import Callable
 from typing import TypeVar
 
 import structlog
+from cryptography import x509
+from cryptography.exceptions import InvalidSignature
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
 
 from manager.ca.authorities import Authorities
 from manager.ca.authority import requested_key
 from manager.ca.tokens import role_of_token
+from manager.control.clock_reports import ClockReports
 from manager.membership.join_listener import JoiningHost, SignedCertificate
 from manager.mesh import admission
 from manager.store.commit import Commit
@@ -16,19 +21,34 @@ from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
 from manager.view import mesh_of
 from shoal.common.clock import Clock
-from shoal.common.cluster.join_wire import MemberAnswer
+from shoal.common.cluster.join_wire import (
+    CLOCK_SECONDS,
+    ClockAnswer,
+    ClockRequest,
+    MemberAnswer,
+    signed_part,
+)
 from shoal.common.pki.certificates import Role, find_root, load_chain, peer_of, public_key_bytes
 from shoal.model.api.mesh import MeshCandidate
 from shoal.model.changes import Create, Group
-from shoal.model.errors import NotFound, PermissionDenied, Unauthenticated, Unavailable
+from shoal.model.errors import (
+    InvalidArgument,
+    NotFound,
+    PermissionDenied,
+    Unauthenticated,
+    Unavailable,
+)
+from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.validate.mesh import canonical_candidate
+from shoal.model.wrong_clocks import skew_problem
 
 _log = structlog.get_logger(__name__)
 
 ATTEMPTS = 5
+_LARGEST_SKEW = 10**12
 T = TypeVar("T")
 
 
@@ -52,6 +72,8 @@ class NodeRegistrar:
         self._clock = clock
         self._ids = ids
         self._manager_address = manager_address
+        self.clock_reports = ClockReports()
+        """Where the nodes' reports go; the wiring sets those that the diagnosis reads."""
         self._admitting = asyncio.Lock()  # concurrent admissions would pick the same address
 
     async def roots_pem(self) -> bytes:
@@ -117,20 +139,41 @@ class NodeRegistrar:
 
     async def renew_expired(self, certificate_pem: bytes, csr_pem: bytes) -> SignedCertificate:
         await self._barrier.wait()
-        chain = load_chain(certificate_pem, what="expired certificate")
-        roots = load_chain(self._authorities.roots_pem(), what="root certificate")
-        if find_root(chain, roots) is None:
-            raise Unauthenticated("the expired certificate is not one of this cluster's")
-        peer = peer_of(chain[0])
-        if public_key_bytes(requested_key(csr_pem)) != public_key_bytes(chain[0].public_key()):
+        old = self._own_certificate(certificate_pem, "expired certificate")
+        if public_key_bytes(requested_key(csr_pem)) != public_key_bytes(old.public_key()):
             raise Unauthenticated("the request is not signed by the expired certificate's key")
-        node = self._memory.node(peer.node_id)
-        if node is None or peer.cluster_id != self._authorities.cluster().id:
-            raise NotFound(f"node {peer.node_id} was removed from the cluster")
+        node = self._node_of(old)
         if node.is_connected:
             raise PermissionDenied(f"node {node.id} is in the cluster with a newer certificate")
         _log.info("node returns with an expired certificate", node=node.id)
         return await self.sign(csr_pem, node.id)
+
+    def compare_clock(self, request: ClockRequest) -> ClockAnswer:
+        # A large cluster asks less often: about one handshake a second in all.
+        interval = max(CLOCK_SECONDS, sum(1 for _ in self._memory.nodes()))
+        if (skew := request.skew) is not None:
+            certificate = self._own_certificate(request.certificate.encode(), "certificate")
+            if not _has_signed(certificate, signed_part(skew), request.signature):
+                raise Unauthenticated("the report is not signed by the certificate's key")
+            if not is_ip_address(skew.manager) or abs(skew.seconds) > _LARGEST_SKEW:
+                raise InvalidArgument("the report needs a manager's IP address and a real time")
+            self.clock_reports.note(self._node_of(certificate).id, skew_problem(skew), interval)
+        return ClockAnswer(time=self._clock.now().timestamp(), next_seconds=interval)
+
+    def _own_certificate(self, pem: bytes, what: str) -> x509.Certificate:
+        """Return a certificate if the cluster's CA has signed it, whatever its dates are."""
+        chain = load_chain(pem, what=what)
+        roots = load_chain(self._authorities.roots_pem(), what="root certificate")
+        if find_root(chain, roots) is None:
+            raise Unauthenticated(f"the {what} is not one of this cluster's")
+        return chain[0]
+
+    def _node_of(self, certificate: x509.Certificate) -> Node:
+        peer = peer_of(certificate)
+        node = self._memory.node(peer.node_id)
+        if node is None or peer.cluster_id != self._authorities.cluster().id:
+            raise NotFound(f"node {peer.node_id} was removed from the cluster")
+        return node
 
     async def sign(self, csr_pem: bytes, node_id: NodeID) -> SignedCertificate:
         node = self._memory.node(node_id)
@@ -147,3 +190,14 @@ class NodeRegistrar:
             roots_pem=authorities.roots_pem(),
             managers=tuple(managers),
         )
+
+
+def _has_signed(certificate: x509.Certificate, data: bytes, signature: bytes) -> bool:
+    key = certificate.public_key()
+    if not isinstance(key, ec.EllipticCurvePublicKey):
+        return False
+    try:
+        key.verify(signature, data, ec.ECDSA(hashes.SHA256()))
+    except InvalidSignature:
+        return False
+    return True

@@ -2,6 +2,7 @@
 
 Usually the agent renews the node's certificate, and a host that was off for too long gets one
 from another manager. If all managers were off, each signs its own, with the CA from the store.
+The same holds for a certificate that was signed while the clock was ahead.
 The etcd certificate is always renewed here; in clusters created by older versions it expires
 with the node's first certificate.
 """
@@ -18,6 +19,7 @@ from manager.ca.authorities import Authorities
 from manager.membership.secret_files import ManagerFiles
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
+from shoal.common.cluster.certificate_renewal import is_valid_at
 from shoal.common.pki.certificates import load_chain, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import CurrentIdentity, IdentityStore, identity_of
 from shoal.model.errors import NotFound
@@ -52,13 +54,22 @@ class OwnCertificates:
 
     async def renew_if_needed(self) -> None:
         """Renew this manager's node and etcd certificates if expired or outdated."""
-        me = self._memory.node(self._current.get().node_id)
-        if me is None:
-            raise NotFound("this node is not in the store it manages")
-        if self._current.get().not_after <= self._clock.now():
-            await self._renew_node(me)
+        await self.renew_node_if_invalid()
         if not await asyncio.to_thread(self._etcd_certificate_is_good):
-            await asyncio.to_thread(self._renew_etcd, me)
+            await asyncio.to_thread(self._renew_etcd, self._me())
+
+    async def renew_node_if_invalid(self) -> None:
+        """Renew the node certificate, unless the clock is outside the root's dates too."""
+        if is_valid_at(self._current.get(), now := self._clock.now()):
+            return
+        root = self._authorities.root().root
+        if root.not_valid_before_utc <= now < root.not_valid_after_utc:
+            await self._renew_node(self._me())
+
+    def _me(self) -> Node:
+        if (me := self._memory.node(self._current.get().node_id)) is None:
+            raise NotFound("this node is not in the store it manages")
+        return me
 
     async def _renew_node(self, me: Node) -> None:
         authorities, key = self._authorities, new_key_pem()
@@ -74,7 +85,7 @@ class OwnCertificates:
         )
         await asyncio.to_thread(self._store.save, identity)
         self._current.replace(identity)
-        _log.warning("expired certificate of this manager renewed")
+        _log.warning("invalid certificate of this manager renewed")
 
     def _etcd_certificate_is_good(self) -> bool:
         """Whether etcd's certificate is valid long enough and has the current IP address."""
@@ -84,8 +95,9 @@ class OwnCertificates:
         addresses = [
             str(address) for address in names.value.get_values_for_type(x509.IPAddress)
         ]
-        expires = certificate.not_valid_after_utc
-        return expires > self._clock.now() + ETCD_MIN_VALIDITY and self._address in addresses
+        now = self._clock.now()
+        lasts = certificate.not_valid_after_utc > now + ETCD_MIN_VALIDITY
+        return certificate.not_valid_before_utc <= now and lasts and self._address in addresses
 
     def _renew_etcd(self, me: Node) -> None:
         key, authority = new_key_pem(), self._authorities.etcd()

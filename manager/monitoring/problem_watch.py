@@ -141,6 +141,7 @@ class ProblemWatch:
                 silent=frozenset(self.hosts.silent),
                 long_silent=frozenset(self.hosts.long_silent),
                 usages=dict(self.hosts.usages),
+                clock_problems=self._operations.clock_reports.current(),
                 stores=dict(self._view.store_usages),
                 outputs=self._outputs.known,
                 loop_starts=self._loops.starts,

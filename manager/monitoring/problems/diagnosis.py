@@ -35,6 +35,7 @@ from manager.monitoring.problems.services import Trouble, service_problem, troub
 from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
+from manager.monitoring.problems.user_certificates import expiring_user_certificates
 from manager.orchestration.scheduler.volume_holds import HELD, UNRESTORED
 from manager.view import View, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
@@ -96,6 +97,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *crowded_services(view, facts, troubled),
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
+        *expiring_user_certificates(view, facts.now),
         *cluster.backup_problems(view, facts),
         *volume_backups.backup_risks(view, facts),
         *failed_restores(view),

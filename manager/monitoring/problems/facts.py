@@ -5,6 +5,7 @@ from datetime import datetime
 
 from msgspec import Struct, field
 
+from shoal.model.api.host_problems import HostProblem
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.ingress.api import RouteProblem
@@ -41,7 +42,7 @@ class PartialApp(Struct, frozen=True, kw_only=True):
 class Facts(Struct, frozen=True, kw_only=True):
     """Observed cluster state. If `quorum` is false, `now` is when the quorum was lost.
 
-    `silent` holds the nodes that do not respond.
+    `silent` holds the nodes that do not respond. `clock_problems` arrive also from those.
 
     `eager` is for interactive users: it includes problems that are too recent for an alert.
     """
@@ -52,6 +53,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     silent: frozenset[NodeID] = frozenset()
     long_silent: frozenset[NodeID] = frozenset()
     usages: Mapping[NodeID, HostUsage] = field(default_factory=dict)
+    clock_problems: Mapping[NodeID, Sequence[HostProblem]] = field(default_factory=dict)
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)
     outputs: Mapping[TaskID, TaskOutput] = field(default_factory=dict)
     loop_starts: Mapping[ServiceID, datetime] = field(default_factory=dict)

@@ -1,24 +1,32 @@
 """Problems that hosts report about themselves."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from shlex import quote
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.quorum import is_lost
 from manager.view import View
-from shoal.model.api.host_problems import Remedy
+from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import OF_HOST, Action, Problem
+from shoal.model.objects import Node
 
 _DOCTOR = Remedy(label="Check the host", command="shoal doctor")
 
 
+def _problems_of(node: Node, facts: Facts) -> Iterable[HostProblem]:
+    """Return what a node has reported. Of a lost one, only a wrong clock is known."""
+    usage = None if is_lost(node) else facts.usages.get(node.id)
+    reported = usage.problems if usage is not None else ()
+    if usage is not None and node.id not in facts.silent:
+        return reported
+    return {p.id: p for p in (*reported, *facts.clock_problems.get(node.id, ()))}.values()
+
+
 def reported_problems(view: View, facts: Facts) -> Iterator[Problem]:
-    """Yield the problems in the last report of each node that is not lost."""
+    """Yield the problems in the last report of each node."""
     for node in view.nodes():
-        if (usage := facts.usages.get(node.id)) is None or is_lost(node):
-            continue
-        for problem in usage.problems:
+        for problem in _problems_of(node, facts):
             yield Problem(
                 id=f"{OF_HOST}{node.id}/{problem.id}",
                 kind=problem.kind,

@@ -17,12 +17,16 @@ from shoal.common.cluster.join_wire import ROOTS_PATH, joining_address
 from shoal.common.cluster.known_managers import load_managers
 from shoal.common.engine_http import blocking_client
 from shoal.common.pki.identity import Identity, IdentityStore
-from shoal.common.pki.tls import anonymous_client_context
+from shoal.common.pki.tls import clock_reading_context
 from shoal.model.errors import Internal, NotFound
+from shoal.model.wrong_clocks import MAX_SKEW, amount
 
 TOLERATED_SKEW = timedelta(seconds=2)
-MAX_SKEW = timedelta(seconds=60)
 _SECONDS = 3.0
+_RENEWS = (
+    "correct the clock if it is wrong, and start Shoal here and on the managers (`systemctl"
+    " start shoal`): it renews the certificate by itself"
+)
 
 
 def skew(host: CheckedHost) -> Iterable[Finding]:
@@ -30,7 +34,7 @@ def skew(host: CheckedHost) -> Iterable[Finding]:
     found = _identity(host)
     if not isinstance(found, Identity):
         return
-    context = anonymous_client_context(found.roots_pem)
+    context = clock_reading_context(found.roots_pem)
     context.check_hostname = False  # any manager's certificate of our CA is fine
     for manager in load_managers(host.config.state):
         address, port = joining_address(manager)
@@ -53,7 +57,7 @@ def judge_skew(manager: str, ahead: timedelta) -> Finding:
     if difference <= TOLERATED_SKEW:
         return ok(f"the clock is in sync with manager {manager}")
     side = "behind" if ahead > timedelta() else "ahead of"
-    says = f"this clock is {difference.total_seconds():.0f} s {side} manager {manager}"
+    says = f"this clock is {amount(difference.total_seconds())} {side} manager {manager}"
     helps = "synchronize both with NTP (chrony or systemd-timesyncd)"
     return problem(says, helps) if difference > MAX_SKEW else warning(says, helps)
 
@@ -70,13 +74,15 @@ def judge_dates(begins: datetime, ends: datetime, now: datetime) -> Finding:
     """Judge whether a certificate with these dates is valid now."""
     if now < begins:
         return problem(
-            f"the node's certificate is valid from {begins.isoformat()}: the clock is behind",
-            "correct the clock",
+            f"the node's certificate is valid from {begins.isoformat()}: the clock is behind,"
+            " or was ahead when the certificate was signed",
+            _RENEWS,
         )
     if now >= ends:
         return problem(
-            f"the node's certificate expired at {ends.isoformat()}",
-            "`docker swarm leave --force`, then join again",
+            f"the node's certificate expired at {ends.isoformat()}: the host was off for too"
+            " long, or the clock is ahead",
+            _RENEWS,
         )
     return ok(f"the node's certificate is valid until {ends.isoformat()}")
 
@@ -87,7 +93,11 @@ def _identity(host: CheckedHost) -> Identity | Finding:
     except NotFound:
         return ok("this host is not in a cluster")
     except Internal as error:
-        return problem(str(error), "restore the state directory from a backup, or join again")
+        return problem(
+            str(error),
+            "restore its files from a backup of the state directory. Joining again makes a new"
+            " node, and deletes a manager's copy of the store",
+        )
 
 
 def _clock_difference(address: str, port: int, context: ssl.SSLContext) -> timedelta:

@@ -1,7 +1,8 @@
 """Renew a node's certificate before it expires.
 
 It is renewed at a random time between half and four fifths of its lifetime, and at once when
-the node's role or the cluster's root certificate changes. This module decides when; the agent
+the node's role or the cluster's root certificate changes, or if it was signed while a clock was
+ahead. This module decides when; the agent
 supplies the call to the CA (`RequestCertificate`). The manager process of the same node does
 not renew: it loads what the agent saved (`follow_identity`).
 """
@@ -31,6 +32,8 @@ FOLLOW_SECONDS = 1.0
 """The longest time until another process of the node uses a renewed certificate."""
 
 RETRY_DELAYS = Backoff(first=5.0, cap=3600.0)
+URGENT_RETRY_SECONDS = 15.0
+"""The longest delay while the certificate is not valid."""
 
 _log = structlog.get_logger(__name__)
 
@@ -44,6 +47,10 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
 
 RequestCertificate = Callable[[bytes], Awaitable[IssuedCertificate]]
 """Sends a signing request with the current identity; raises only `ClusterError`."""
+
+
+def is_valid_at(identity: Identity, now: datetime) -> bool:
+    return identity.not_before <= now < identity.not_after
 
 
 def choose_renewal_time(identity: Identity, rng: random.Random) -> datetime:
@@ -74,17 +81,26 @@ class RenewalLoop:
         self._request_certificate = request_certificate
         self._clock = clock
         self._rng = rng
-        self._forced = asyncio.Event()
+        self._is_forced = False
+        self._woken = asyncio.Event()
+        self._due: tuple[Identity, datetime] | None = None
 
     def force(self) -> None:
         """Renew now, for example because the node's role has changed."""
-        self._forced.set()
+        self._is_forced = True
+        self._woken.set()
+
+    def check_now(self) -> None:
+        """Look at the dates again, because a clock was set."""
+        self._woken.set()
 
     async def run(self) -> None:
         """Renew forever. Run it in the caller's task group."""
         while True:
-            await self._wait_until_due()
-            await self._renew_with_retries()
+            while (remaining := self._seconds_until_due()) > 0:
+                await self._wait(min(remaining, LONGEST_WAIT_SECONDS))
+            if await self._renew_with_retries() and self._is_misdated():
+                await self._wait(LONGEST_WAIT_SECONDS)  # the next one would be no better
 
     async def renew(self) -> Identity:
         """Create a key, get a certificate for it, then save and activate both."""
@@ -100,22 +116,35 @@ class RenewalLoop:
         self._current.replace(identity)
         return identity
 
-    async def _wait_until_due(self) -> None:
-        due = choose_renewal_time(self._current.get(), self._rng)
-        while not self._forced.is_set():
-            remaining = (due - self._clock.now()).total_seconds()
-            if remaining <= 0:
-                return
-            await wait_for_event(self._forced, min(remaining, LONGEST_WAIT_SECONDS))
+    def _seconds_until_due(self) -> float:
+        identity, now = self._current.get(), self._clock.now()
+        if self._is_forced or now < identity.not_before:
+            return 0
+        if self._due is None or self._due[0] is not identity:
+            self._due = identity, choose_renewal_time(identity, self._rng)
+        return (self._due[1] - now).total_seconds()
 
-    async def _renew_with_retries(self) -> None:
+    def _is_misdated(self) -> bool:
+        """Whether a new certificate is due already, because the manager's clock differs."""
+        return not self._is_forced and self._seconds_until_due() <= 0
+
+    async def _wait(self, seconds: float) -> None:
+        await wait_for_event(self._woken, seconds)
+        self._woken.clear()
+
+    async def _renew_with_retries(self) -> bool:
+        """Return whether it has renewed; it stops trying when that is no longer due."""
         delays = RETRY_DELAYS.delays(self._rng)
-        while True:
-            self._forced.clear()
+        while self._seconds_until_due() <= 0:
+            was_forced, self._is_forced = self._is_forced, False
+            self._woken.clear()
             try:
                 identity = await self.renew()
             except ClusterError as error:
+                self._is_forced |= was_forced
                 delay = next(delays)
+                if not is_valid_at(self._current.get(), self._clock.now()):
+                    delay = min(delay, URGENT_RETRY_SECONDS)
                 _log.warning("certificate not renewed", reason=str(error), retry_in=delay)
             else:
                 _log.info(
@@ -123,8 +152,9 @@ class RenewalLoop:
                     role=identity.role,
                     not_after=identity.not_after.isoformat(),
                 )
-                return
-            await wait_for_event(self._forced, delay)
+                return True
+            await self._wait(delay)
+        return False
 
 
 async def follow_identity(store: IdentityStore, current: CurrentIdentity) -> None:

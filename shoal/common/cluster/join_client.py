@@ -16,11 +16,14 @@ from typing import TypeVar
 
 import msgspec
 from cryptography import x509
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
 from msgspec import Struct
 
 from shoal.common.cluster.join_token import JoinToken, parse_token, root_digest
 from shoal.common.cluster.join_wire import (
     CERTIFICATES_PATH,
+    CLOCK_PATH,
     MAX_ANSWER_BYTES,
     MAX_TOPOLOGY_BYTES,
     MESH_MEMBERS_PATH,
@@ -28,20 +31,30 @@ from shoal.common.cluster.join_wire import (
     ROOTS_PATH,
     CertificateAnswer,
     CertificateRequest,
+    ClockAnswer,
+    ClockRequest,
     MemberAnswer,
     MemberRequest,
     RenewalRequest,
     Roots,
     decode_error,
     joining_address,
+    signed_part,
     split_address,
 )
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import Request
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL
-from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, role_name, to_pem
+from shoal.common.pki.certificates import (
+    Role,
+    load_chain,
+    load_key,
+    new_csr_pem,
+    role_name,
+    to_pem,
+)
 from shoal.common.pki.identity import Identity, identity_of
-from shoal.common.pki.tls import anonymous_client_context
+from shoal.common.pki.tls import anonymous_client_context, clock_reading_context
 from shoal.model.api.mesh import MeshCandidate
 from shoal.model.errors import (
     ClusterError,
@@ -52,6 +65,7 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.validate.mesh import format_endpoint
+from shoal.model.wrong_clocks import ClockSkew
 
 CALL_SECONDS = 10.0
 CONNECT_SECONDS = 5.0
@@ -209,7 +223,7 @@ async def request_certificate(
 
 
 async def renew_expired(manager: str, identity: Identity) -> Identity:
-    """Get a new certificate for the same node and key, after the old one has expired.
+    """Get a new certificate for the same node and key, if the old one is not valid now.
 
     Raises:
         NotFound: the node was removed from the cluster.
@@ -233,6 +247,19 @@ async def renew_expired(manager: str, identity: Identity) -> Identity:
         certificate_pem=answer.certificate.encode(),
         roots_pem=answer.roots.encode(),
     )
+
+
+async def ask_time(manager: str, identity: Identity, skew: ClockSkew | None) -> ClockAnswer:
+    """Read a manager's clock, and tell it about a known difference."""
+    request = ClockRequest()
+    if skew is not None:
+        signature = load_key(identity.key_pem).sign(
+            signed_part(skew), ec.ECDSA(hashes.SHA256())
+        )
+        certificate = identity.certificate_pem.decode()
+        request = ClockRequest(skew=skew, certificate=certificate, signature=signature)
+    body, context = msgspec.json.encode(request), clock_reading_context(identity.roots_pem)
+    return await _call(manager, "POST", CLOCK_PATH, body, context, ClockAnswer)
 
 
 async def _call(

@@ -13,11 +13,15 @@ from msgspec import Struct
 from shoal.model import errors
 from shoal.model.api.mesh import MeshCandidate, MeshMembership
 from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
+from shoal.model.wrong_clocks import ClockSkew
 
 ROOTS_PATH = "/v1/roots"
 CERTIFICATES_PATH = "/v1/certificates"
 RENEWALS_PATH = "/v1/renewals"
 MESH_MEMBERS_PATH = "/v1/mesh-members"
+CLOCK_PATH = "/v1/clock"
+CLOCK_SECONDS = 30.0
+"""The shortest interval at which a node compares its clock with a manager's."""
 DEFAULT_MANAGER_PORT = 2377
 MAX_REQUEST_BYTES = 16 * 1024
 MAX_ANSWER_BYTES = 256 * 1024
@@ -69,6 +73,26 @@ class RenewalRequest(Struct, frozen=True, kw_only=True):
 
     csr: str
     certificate: str
+
+
+class ClockRequest(Struct, frozen=True, kw_only=True):
+    """Request to `CLOCK_PATH`. A node that reports a `skew` signs it with its own key."""
+
+    skew: ClockSkew | None = None
+    certificate: str = ""
+    signature: bytes = b""
+
+
+class ClockAnswer(Struct, frozen=True, kw_only=True):
+    """The manager's Unix time, and when to ask again."""
+
+    time: float
+    next_seconds: float
+
+
+def signed_part(skew: ClockSkew) -> bytes:
+    """Return what the signature of a `ClockRequest` covers."""
+    return f"shoal clock skew\0{skew.seconds}\0{skew.manager}".encode()
 
 
 class CertificateAnswer(Struct, frozen=True, kw_only=True):

@@ -278,8 +278,9 @@ class _AccessInterceptor(grpc.aio.ServerInterceptor):
             )
         if peer.not_after <= self._clock.now():
             raise Unauthenticated(
-                f"the certificate of node {peer.node_id} expired at "
-                f"{peer.not_after.isoformat()}; the node must join again"
+                f"the certificate of node {peer.node_id} expired at"
+                f" {peer.not_after.isoformat()}; check the clocks; the node renews it by"
+                " itself"
             )
         allowed = self._access.get(method, frozenset())
         if peer.role not in allowed:

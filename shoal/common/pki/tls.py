@@ -18,6 +18,8 @@ from shoal.common.pki.certificates import Peer, peer_of_der, peer_of_pem
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.model.errors import Internal, Unauthenticated
 
+_NO_CHECK_TIME = ssl.VerifyFlags(0x200000)  # OpenSSL's X509_V_FLAG_NO_CHECK_TIME
+
 
 class CallContext(Protocol):
     """The part of gRPC's ServicerContext that is needed here."""
@@ -100,6 +102,13 @@ def anonymous_client_context(roots_pem: bytes) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.load_verify_locations(cadata=roots_pem.decode())
+    return context
+
+
+def clock_reading_context(roots_pem: bytes) -> ssl.SSLContext:
+    """Return an anonymous context that ignores dates. Use it only to compare clocks."""
+    context = anonymous_client_context(roots_pem)
+    context.verify_flags |= _NO_CHECK_TIME
     return context
 
 

@@ -7,6 +7,8 @@ from shoal.model.access.api import DEFAULT_PORT, OidcSpec, Role
 from shoal.model.objects import EPOCH, KeyedObject
 
 SETTINGS_NAME = "settings"
+OF_USER = "user-certificate/"
+"""With a user's name, the ID of the problem that their certificate expires soon."""
 
 
 class AccessSettings(KeyedObject, frozen=True, kw_only=True, gc=False):

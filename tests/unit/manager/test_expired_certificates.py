@@ -3,12 +3,15 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from cryptography.hazmat.primitives import hashes
+from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509 import IPAddress, SubjectAlternativeName
 from msgspec import Struct
+from msgspec.structs import replace
 
 from manager.ca.authorities import Authorities
 from manager.ca.authority import DEFAULT_LIFETIME, EtcdAuthority, Subject
@@ -23,14 +26,24 @@ from manager.store.encryption import Sealer, new_data_key
 from manager.store.keys import session_key
 from manager.store.kv import Put
 from manager.store.read_barrier import ReadBarrier
+from shoal.common.cluster.certificate_renewal import is_valid_at
+from shoal.common.cluster.join_wire import CLOCK_SECONDS, ClockRequest, signed_part
 from shoal.common.host.config import HostConfig
-from shoal.common.pki.certificates import Role, load_chain, new_csr_pem, new_key_pem, peer_of
+from shoal.common.pki.certificates import (
+    Role,
+    load_chain,
+    load_key,
+    new_csr_pem,
+    new_key_pem,
+    peer_of,
+)
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import random_bytes
-from shoal.model.errors import NotFound, PermissionDenied, Unauthenticated
+from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied, Unauthenticated
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import Cluster, Node, NodeSession
 from shoal.model.spec.node import NodeSpec
+from shoal.model.wrong_clocks import ClockSkew
 from tests.unit.manager.store.simulated_store import ManagerStore, simulated_store
 from tests.unit.shoal.common.trusted import FixedClock, Trust
 
@@ -132,3 +145,54 @@ async def test_manager_renews_its_own_node_and_etcd_certificates(tmp_path: Path)
         assert [str(name) for name in names.get_values_for_type(IPAddress)] == [address]
         await own.renew_if_needed()
         assert current.get() is renewed, "what is valid is the agent's to renew"
+
+
+async def test_manager_renews_its_certificate_from_the_future(tmp_path: Path) -> None:
+    async with scene(node("n1", Role.MANAGER)) as there:
+        files = ManagerFiles(HostConfig(state=str(tmp_path), run=str(tmp_path)))
+        store = IdentityStore(tmp_path / "identity")
+        ahead = there.trust.identity("n1", Role.MANAGER, signed=there.trust.now + LONG_AGO)
+        current, memory = CurrentIdentity(ahead), there.stored.memory
+        own = OwnCertificates(there.authorities, memory, current, store, files, "", there.clock)
+        await own.renew_node_if_invalid()
+        assert is_valid_at(store.load(), there.clock.now())
+
+
+@pytest.mark.parametrize("years", [-50, 15])
+def test_root_and_etcd_certificate_of_a_wrong_clock_are_valid_later(years: int) -> None:
+    now = datetime(2026, 1, 1, tzinfo=UTC)
+    wrong = now + timedelta(days=365 * years)
+    authority = EtcdAuthority.create(wrong)
+    subject = Subject(node_id="n1", role=Role.MANAGER, cluster_id="c1")
+    (peer,) = load_chain(authority.sign(new_csr_pem(new_key_pem()), subject, wrong))
+    for certificate in (authority.root, peer):
+        assert certificate.not_valid_before_utc < now < certificate.not_valid_after_utc
+
+
+async def test_clock_report_needs_the_key_of_a_node_of_the_cluster() -> None:
+    skew = ClockSkew(seconds=-7300, manager="10.0.0.1")
+
+    def report(identity: Identity, key: bytes = b"") -> ClockRequest:
+        signer = load_key(key or identity.key_pem)
+        signature = signer.sign(signed_part(skew), ec.ECDSA(hashes.SHA256()))
+        certificate = identity.certificate_pem.decode()
+        return ClockRequest(skew=skew, certificate=certificate, signature=signature)
+
+    async with scene(node("n2")) as there:
+        mine = there.expired()
+        for request, error in (
+            (report(mine, new_key_pem()), Unauthenticated),
+            (replace(report(mine), skew=replace(skew, seconds=1)), Unauthenticated),
+            (report(Trust("c1").identity("n2", Role.WORKER)), Unauthenticated),
+            (report(there.expired("n9")), NotFound),
+            (ClockRequest(skew=skew), InvalidArgument),
+        ):
+            with pytest.raises(error):
+                there.joining.compare_clock(request)
+        assert there.joining.compare_clock(ClockRequest()).time == there.clock.now().timestamp()
+        assert there.joining.clock_reports.current() == {}
+        there.joining.compare_clock(report(mine))
+        (problem,) = there.joining.clock_reports.current()[NodeID("n2")]
+        assert problem.title == "The clock is 2 hours behind manager 10.0.0.1"
+        await asyncio.sleep(3 * CLOCK_SECONDS)
+        assert there.joining.clock_reports.current() == {}

@@ -1,0 +1,108 @@
+"""Compares this host's clock with those of the managers, and reports a difference.
+
+It asks on the join port, which still works when a wrong clock makes each side refuse the
+other's certificate. Managers cannot read this host's problems then, so it tells them too.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+import structlog
+
+from shoal.common.clock import Clock, monotonic
+from shoal.common.cluster.join_client import ask_time
+from shoal.common.cluster.join_wire import CLOCK_SECONDS, joining_address
+from shoal.common.host.host_problems import HostProblems
+from shoal.common.pki.identity import CurrentIdentity
+from shoal.model.errors import ClusterError
+from shoal.model.wrong_clocks import MAX_SKEW, SKEW, ClockSkew, skew_problem
+
+_log = structlog.get_logger(__name__)
+
+_STEP_SECONDS = 5.0
+"""How soon it is noticed that this host's clock was set."""
+_LONGEST_SECONDS = 3600.0
+
+
+def judge(skews: Sequence[ClockSkew]) -> ClockSkew | None:
+    """Return the typical difference, if at least half of the managers disagree."""
+    large = [skew for skew in skews if abs(skew.seconds) > MAX_SKEW.total_seconds()]
+    if not large or 2 * len(large) < len(skews):
+        return None
+    return sorted(large, key=lambda skew: (skew.seconds, skew.manager))[len(large) // 2]
+
+
+class ClockWatch:
+    """Calls `on_change` when this host's clock was set, or a difference begins or ends."""
+
+    def __init__(
+        self,
+        current: CurrentIdentity,
+        managers: Callable[[], Sequence[str]],
+        problems: HostProblems,
+        clock: Clock,
+        on_change: Callable[[], None],
+    ) -> None:
+        self._current = current
+        self._managers = managers
+        self._problems = problems
+        self._clock = clock
+        self._on_change = on_change
+        self._skew: ClockSkew | None = None
+        self._interval = CLOCK_SECONDS
+
+    async def run(self) -> None:
+        """Compare regularly, until cancelled."""
+        try:
+            await asyncio.sleep(_STEP_SECONDS)  # the session comes first
+            while True:
+                wall_start = self._wall_start()
+                await self.compare()
+                await self._wait(wall_start)
+        finally:
+            self._problems.end(SKEW)
+
+    async def compare(self) -> None:
+        """Ask each manager once, and report or end the problem."""
+        skew = judge(await self._ask_all(None))
+        if skew is None:
+            self._problems.end(SKEW)
+        else:
+            self._problems.report(skew_problem(skew))
+            await self._ask_all(skew)
+        if (skew is None) != (self._skew is None):
+            self._on_change()
+        self._skew = skew
+
+    def _wall_start(self) -> float:
+        """Return the time at which the monotonic clock began. Setting the clock changes it."""
+        return self._clock.now().timestamp() - monotonic()
+
+    async def _wait(self, wall_start: float) -> None:
+        due = monotonic() + self._interval
+        while abs(self._wall_start() - wall_start) <= MAX_SKEW.total_seconds():
+            if monotonic() >= due:
+                return
+            await asyncio.sleep(_STEP_SECONDS)
+        self._on_change()
+
+    async def _ask_all(self, report: ClockSkew | None) -> list[ClockSkew]:
+        async with asyncio.TaskGroup() as group:
+            asked = [
+                group.create_task(self._ask(manager, report), name="clock of a manager")
+                for manager in self._managers()
+            ]
+        return [skew for task in asked if (skew := task.result()) is not None]
+
+    async def _ask(self, manager: str, report: ClockSkew | None) -> ClockSkew | None:
+        sent_at = monotonic()
+        try:
+            answer = await ask_time(manager, self._current.get(), report)
+        except ClusterError as error:  # it is down, or older than 0.5
+            _log.debug("clock not compared", manager=manager, reason=str(error))
+            return None
+        self._interval = min(max(answer.next_seconds, CLOCK_SECONDS), _LONGEST_SECONDS)
+        ahead = self._clock.now().timestamp() - answer.time
+        # The manager has read its clock at some time during the request.
+        seconds = ahead if ahead < 0 else max(0, ahead - (monotonic() - sent_at))
+        return ClockSkew(seconds=round(seconds), manager=joining_address(manager)[0])

@@ -1,0 +1,49 @@
+"""The warning before a user's certificate expires."""
+
+from datetime import timedelta
+
+import pytest
+
+from manager.monitoring.problems.user_certificates import expiring_user_certificates
+from shoal.model.access.api import Role
+from shoal.model.access.records import AppUser, User
+from tests.builders import START, tables
+
+
+def user(days: int, kind: type[User] = User, name: str = "ann", **more) -> User:
+    return kind(
+        id=kind.id_for(name),
+        name=name,
+        role=Role.DEPLOYER,
+        created_at=START,
+        fingerprint="AB",
+        certificate_expires=START + timedelta(days=days),
+        **more,
+    )
+
+
+def problems(stored: User, day: float):
+    return list(expiring_user_certificates(tables(stored), START + timedelta(days=day)))
+
+
+@pytest.mark.parametrize(
+    ("days", "day", "warns"),
+    [
+        (365, 334, False),
+        (365, 336, True),
+        (365, 366, False),
+        (20, 1, False),
+        (20, 16, True),
+        (1, 0.9, False),
+    ],
+)
+def test_warning_comes_near_the_end_of_a_lasting_certificate(days, day, warns) -> None:
+    assert bool(problems(user(days), day)) is warns
+
+
+def test_token_gets_its_own_advice_and_a_git_job_none() -> None:
+    token = {"apps": ("shop",), "is_token": True}
+    (problem,) = problems(user(90, AppUser, "ci", **token), 80)
+    assert problem.title == "Token ci expires on 2026-04-01"
+    assert problem.actions[0].command == "shoal token create --role deployer --app shop"
+    assert not problems(user(90, AppUser, "git:shop", **token), 89.5)
