@@ -248,7 +248,10 @@ def check_force_new_cluster(
     """Reject options that `--force-new-cluster` cannot change, such as addresses."""
     check_cluster(with_cluster_defaults(spec_of_init(request)))
     if removed:
-        raise Unavailable(f"{removed}: leave with `docker swarm leave --force` first")
+        raise Unavailable(
+            f"{removed}: leave with `docker swarm leave --force` first, which deletes this"
+            " host's tasks, and a manager's copy of the store; volumes and images stay"
+        )
     if role is not Role.MANAGER:
         raise Unavailable(WORKER_CANNOT_FORCE)
     if is_locked(config):

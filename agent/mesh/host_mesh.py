@@ -308,7 +308,10 @@ class Mesh:
             await asyncio.to_thread(self._setup.device.take_down)
             if self.removal.startswith(IS_COPY):  # which names its own remedies
                 raise FailedPrecondition(self.removal)
-            raise FailedPrecondition(f"{self.removal}: run `docker swarm leave --force` here")
+            raise FailedPrecondition(
+                f"{self.removal}: run `docker swarm leave --force` here, which deletes this"
+                " host's tasks, and a manager's copy of the store; volumes and images stay"
+            )
         if self._key is None:
             raise FailedPrecondition(self._setup.lost_key(self._files.key_path))
         device = self._setup.device

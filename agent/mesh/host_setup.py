@@ -59,8 +59,8 @@ class HostSetup:
         remedy = "repeat the command that adds this host"
         if self.advertised_address():
             remedy = (
-                "remove this node with `shoal node rm` and add it again; that stops its tasks"
-                " and keeps its volumes"
+                "remove this node with `shoal node rm` and add it again; that deletes its"
+                " tasks and keeps its volumes"
             )
         return f"the mesh's private key {path} is missing or damaged: {remedy}"
 

@@ -30,7 +30,7 @@ def why_not_restored(name: str) -> str:
     """Say what to do about a replicated volume whose primary is down or removed."""
     return (
         f"replicated volume {name} cannot be restored while its primary is down: `shoal volume"
-        " ls` shows whether another copy can take over. To give up its copies and all data"
-        " since the backup: remove its services with `docker service rm`, run"
-        f" `shoal volume rm {quote(name)}`, deploy again, and then restore"
+        " ls` shows whether another copy can take over. To delete its copies and lose all"
+        " data since the backup: remove its services with `docker service rm`, run `shoal"
+        f" volume rm {quote(name)}`, deploy again, and then restore"
     )

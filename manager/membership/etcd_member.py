@@ -288,8 +288,9 @@ class EtcdMember:
         """Start a cluster with this one member. Return when it accepts writes."""
         if self.has_data and not (await self._host.status()).etcd_argv:
             raise FailedPrecondition(
-                f"{self._config.state}/etcd holds the data of an earlier cluster: leave it "
-                f"first, or take it over with `docker swarm init --force-new-cluster`"
+                f"{self._config.state}/etcd holds the data of an earlier cluster: take it over"
+                " with `docker swarm init --force-new-cluster`, which loses changes that only"
+                " other managers have, or leave it first, which deletes that data"
             )
         initial = initial_flags("existing", (Peer(self._node, self._url),))
         await self._run(initial, once=() if self.has_data else (_NEW_CLUSTER,))

@@ -86,8 +86,8 @@ def check_token_holder(view: View, candidate: MeshCandidate) -> None:
     if known is not None and _has_connected(view, known):
         raise Conflict(
             f"the WireGuard key of {candidate.name} belongs to node {known.node_id}: remove"
-            " that node with `shoal node rm`. If this host is a copy of it, join again instead:"
-            " the host then creates a new key"
+            " that node with `shoal node rm`; the cluster loses its volumes. If this host is"
+            " a copy of it, join again instead: the host then creates a new key"
         )
 
 
@@ -125,7 +125,8 @@ def _new_address(view: View, settings: MeshSettings, candidate: MeshCandidate) -
     if address is None:
         raise ResourceExhausted(
             f"the mesh's subnet {settings.subnet} has no free address for {candidate.name}:"
-            " remove nodes that are no longer used with `shoal node rm`"
+            " remove nodes that are no longer used with `shoal node rm`; the cluster loses"
+            " their volumes"
         )
     return address
 
@@ -138,7 +139,7 @@ def withdraw(view: View, address: str) -> Change:
     if member.node_id and not is_removed(view, member):
         raise Conflict(
             f"{address} is the mesh address of node {member.node_id}: remove that node with"
-            " `shoal node rm`"
+            " `shoal node rm`; the cluster loses its volumes"
         )
     return Delete(member)
 
@@ -161,8 +162,9 @@ def bind(
         )
     if _has_connected(view, member):
         raise Conflict(
-            f"the mesh address {address} of {hostname} belongs to node {member.node_id}: remove"
-            " that node with `shoal node rm`, then run `shoal node add` again"
+            f"the mesh address {address} of {hostname} belongs to node {member.node_id}:"
+            " remove that node with `shoal node rm`, then run `shoal node add` again; the"
+            " cluster loses that node's volumes"
         )
     return (Update(replace(member, node_id=node, updated_at=now)),)
 

@@ -64,7 +64,10 @@ def _absent_nodes(view: View, rebooting: NodeID) -> Iterator[str]:
         if node.id != rebooting and is_shutting_down(view, node.id):
             yield f"node {name}, which is shutting down or rebooting"
         elif is_down(node) or node.state is NodeState.UNKNOWN:
-            yield f"node {name}, which is down: start it, or run `shoal node rm {quote(name)}`"
+            yield (
+                f"node {name}, which is down: start it, or run `shoal node rm {quote(name)}`,"
+                " which loses its volumes"
+            )
         elif not is_up(node):
             yield f"node {name}, which does not respond"
         elif (node.manager is None) == (node.spec.role == NodeRole.MANAGER):

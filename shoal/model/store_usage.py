@@ -118,8 +118,11 @@ def store_warning(usage: StoreUsage, where: str) -> str:
     )
 
 
-_DISK_FULL_ADVICE = "free some space on that host (`docker system df`, `docker system prune`)"
+_DISK_FULL_ADVICE = (
+    "free some space on that host (`docker system df` shows what uses it; `docker image prune"
+    " --all` deletes unused images)"
+)
 STORE_FULL_ADVICE = (
-    "remove configs, secrets and services that are not needed (`docker config rm`, `docker"
+    "delete configs, secrets and services that are not needed (`docker config rm`, `docker"
     " secret rm`, `docker service rm`), or give managers a larger `store_quota`"
 )

@@ -78,8 +78,8 @@ class HostHandlers:
         node = await self._node(call)
         if node.is_connected and not node.left:
             raise Conflict(
-                f"node {node.name} is up: `shoal node rm {quote(node.name)}` moves its"
-                " tasks, and then removes it"
+                f"node {node.name} is up: `shoal node rm {quote(node.name)}` moves its tasks,"
+                " and then removes it; the cluster loses its volumes"
             )
         if node.spec.role == NodeRole.MANAGER:
             spec = replace(node.spec, role=NodeRole.WORKER.value)

@@ -136,7 +136,10 @@ class AppVolumes:
         """Delete one copy if `deletes`; return why it is left, and what to do then."""
         again = f"`{join(('shoal', 'rm', self._app, '--volumes'))}`"
         if item.state == NODE_DOWN:
-            return f"node {item.hostname} does not respond; run {again} when it is back"
+            return (
+                f"node {item.hostname} does not respond; run {again} when it is back, to"
+                " delete that copy"
+            )
         for attempts_left in reversed(range(_ATTEMPTS if deletes else 0)):
             try:
                 await nodes.remove(item)
@@ -144,7 +147,7 @@ class AppVolumes:
                 break
             except ClusterError as error:
                 if not (isinstance(error, Conflict) and attempts_left):
-                    return f"on {item.hostname}: {error}; run {again} to try again"
+                    return f"on {item.hostname}: {error}; run {again} to try again to delete it"
                 await asyncio.sleep(1)
             else:
                 break

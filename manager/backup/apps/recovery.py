@@ -168,7 +168,8 @@ class AppRecovery:
         if self._view.services_of_app(app := self._app):
             raise FailedPrecondition(
                 f"app {app} has services. Leave out --deploy to restore only its volumes, or"
-                f" remove it first with `shoal rm {app}`, which keeps the volumes"
+                f" remove it first with `shoal rm {app}`, which keeps the volumes and deletes"
+                " the app's history"
             )
 
     def _ending_earlier(self) -> Group:

@@ -61,8 +61,8 @@ class NodeChoice:
         if not surveys:
             names = ", ".join(node.name for node in managers)
             raise FailedPrecondition(
-                f"every manager of the backup still runs ({names}):"
-                " stop one, or run `shoal restore --force` on one of them"
+                f"every manager of the backup still runs ({names}): stop one, or run `shoal"
+                " restore --force` on one of them; changes since the backup are lost"
             )
         best = min(surveys, key=lambda each: len(each.refusing))
         return best if force else await self._checked(best)
@@ -79,7 +79,7 @@ class NodeChoice:
         if manager := _working_manager(survey):
             raise FailedPrecondition(
                 f"the cluster still has a working manager at {manager}: join it, or add"
-                " --force to take over its nodes"
+                " --force to take over its nodes; its changes since the backup are lost"
             )
         if not survey.states and (survey.other_ca or survey.refusing):
             changed = "managers have" if survey.refusing else "CA has"

@@ -37,7 +37,8 @@ def notes(
     returning = {node.id: node.name for node in view.nodes() if is_returning(node)}
     lists: dict[str, Iterable[str]] = {
         "managers that discard their store and join this one": returning.values(),
-        "former managers, workers now (`shoal node promote` or `shoal node rm`)": (
+        "former managers, workers now (`shoal node promote` or `shoal node rm`, which loses"
+        " their volumes)": (
             node.name for node in others if node.manager and node.id not in returning
         ),
         "may not know this host's key; run `shoal node repair USER@HOST` if they still run": (

@@ -55,7 +55,8 @@ def _lost_quorum(view: View, facts: Facts) -> Problem:
     lost = [n for n in view.nodes() if n.manager and (n.id in facts.silent or is_lost(n))]
     names = sorted(node.name for node in lost)
     anew = Action(
-        label="If they are permanently lost, continue with the managers that are left",
+        label="If they are permanently lost, continue with the managers that are left, and"
+        " lose changes that only the others have",
         command=RECOVER_COMMAND,
     )
     check = Action(label="Check each manager", command="shoal doctor")
@@ -95,7 +96,7 @@ def store_problems(
                 hosts=(host,),
                 actions=tuple(
                     Action(
-                        label=f"Remove unused {kind}s",
+                        label=f"Delete unused {kind}s",
                         command=f"docker {kind} rm NAME",
                         link=f"/{kind}s",
                     )
@@ -170,7 +171,7 @@ def _certificate_actions(status: CertificateStatus) -> Iterator[Action]:
     elif status.state is CertificateState.EXPIRED:
         command = f"shoal ingress certificates rm {name}"
         request = Request(method="DELETE", path=CERTIFICATE_REMOVE.path(name=encoded))
-        yield Action(label="Remove the expired one", command=command, request=request)
+        yield Action(label="Delete the expired one", command=command, request=request)
     yield Action(label="Add a certificate", command="shoal ingress certificates add CHAIN KEY")
 
 

@@ -48,6 +48,8 @@ def lost_host(
     )
     if has_mesh(view):
         cause += ", or it has no path through the mesh"
+    if node.id in facts.clock_problems:
+        cause = "It is running, but a wrong clock makes its connections fail"
     outlook = "" if troubles else "No service is waiting for it"
     if name in facts.floating_ip.holders:
         outlook = f"It still holds the floating IP {facts.floating_ip.address}, with old routes"
@@ -60,11 +62,11 @@ def lost_host(
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
     own = Severity.WARNING if is_planned else Severity.ERROR
     anew = Action(
-        label="If it is lost for good, replace it",
+        label="If it is lost for good, replace it, and lose its volumes",
         command=f"shoal node add --replace {quote(name)} USER@HOST",
     )
     remove = Action(
-        label="Remove the node",
+        label="Remove the node, and lose its volumes",
         command=f"shoal node rm {quote(name)}",
         request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
@@ -116,7 +118,7 @@ def filling_disk(
         left = f"{usage.free_inodes} of {usage.inodes} inodes"
     own = Severity.ERROR if usage.is_disk_full else Severity.WARNING
     prune = Action(
-        label="Remove unused images",
+        label="Delete unused images and the build cache",
         command=on_host(view, node, "'docker image prune -af && docker builder prune -af'"),
         request=Request(path=NODE_PRUNE.path(id=node.id)),
         confirm=f"This removes the build cache and unused images of {name}. Images that are"

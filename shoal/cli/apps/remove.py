@@ -119,4 +119,7 @@ def _summary(removal: AppRemoval, remove: str, keep: str) -> Iterator[str]:
     for item in removal.kept_settings:
         yield f"- {keep} {item}, which its data may need"
     for app in removal.kept_reviews:
-        yield f"- {keep} review app {app} until it expires, or until `shoal app rm {app}`"
+        yield (
+            f"- {keep} review app {app} until it expires, or until `shoal app rm {app}`"
+            " deletes it"
+        )

@@ -168,7 +168,10 @@ class ReviewDeploy:
         try:
             await self._client.send("DELETE", APP_REMOVE.path(app=app))
         except ClusterError as error:
-            say(f"warning: the empty review app stays until `shoal app rm {app}`: {error}")
+            say(
+                f"warning: the empty review app stays until `shoal app rm {app}` deletes it:"
+                f" {error}"
+            )
 
 
 def _print_lifetime(claim: ReviewClaim) -> None:

@@ -68,9 +68,10 @@ async def recover(client: Client, arguments: argparse.Namespace) -> int:
     if await report(rollout, _roll_out(rollout)):
         jobs = ", and starts its cron jobs" if deploy.stopped else ""
         say(
-            f"{app} is not restored yet: see `shoal status`. Once the cause is fixed,"
-            f" `shoal rollback {app} {deploy.version}` deploys it again{jobs}. To start over,"
-            f" as with another backup, run `shoal rm {app}` and repeat this command."
+            f"{app} is not restored yet: see `shoal status`. Once the cause is fixed, `shoal"
+            f" rollback {app} {deploy.version}` deploys it again{jobs}. To start over, as with"
+            f" another backup, run `shoal rm {app}` and repeat this command; that deletes what"
+            " the app has written since."
         )
         return 1
     if status is not None:

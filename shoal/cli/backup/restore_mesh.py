@@ -118,7 +118,8 @@ async def _check_managers_are_lost(nodes: Sequence[Client]) -> None:
             if monotonic() > deadline:
                 raise FailedPrecondition(
                     f"{node.url} still has a working manager at {manager}: stop the managers"
-                    " first, or run `shoal restore --force` on one of them"
+                    " first, or run `shoal restore --force` on one of them; changes since the"
+                    " backup are lost"
                 )
             await pace.pause()
 

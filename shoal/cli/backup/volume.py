@@ -211,7 +211,7 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
     if replicated := await replicated_volumes.replicated_among(client, names, ""):
         raise InvalidArgument(
             f"volume {replicated[0]} is replicated: `shoal volume move` uses its other current"
-            " copy, and `shoal volume promote` a stale one"
+            " copy, and `shoal volume promote` a stale one, which loses the newer writes"
         )
     target = await find_volume(client, names[0], arguments.node, choose=outdated)
     copies = [replace(target, name=name) for name in names]

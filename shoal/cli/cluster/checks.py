@@ -91,10 +91,10 @@ def _duplicates(
             yield Objection(
                 name,
                 "",
-                f"its hostname is that of node {facts.hostname}, which is down.\n  To take that"
-                f" node's place, with its role and labels, run `shoal node add --replace"
-                f" {quote(name)}`. If that node will return, rename this host with `hostnamectl"
-                " set-hostname NAME`.",
+                f"its hostname is that of node {facts.hostname}, which is down.\n  To take"
+                " that node's place, with its role and labels, run `shoal node add --replace"
+                f" {quote(name)}`. The cluster loses that node's volumes. If that node will"
+                " return, rename this host with `hostnamectl set-hostname NAME`.",
             )
         elif (owner := owners.get(facts.hostname.lower())) is not None:
             yield Objection(

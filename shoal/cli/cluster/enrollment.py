@@ -87,14 +87,16 @@ class Recruit(Struct, kw_only=True):
             )
         elif self.state.local_node_state == "error":
             text = (
-                f"it was a node of a cluster, and reports: {printable(self.state.error)}\n  Run"
-                " `docker swarm leave --force` there. Its volumes and images stay."
+                f"it was a node of a cluster, and reports: {printable(self.state.error)}\n"
+                "  Run `docker swarm leave --force` there. Its volumes and images stay. That"
+                " deletes its tasks, and a manager's copy of the store."
             )
         else:
             text = (
-                "it is already a node of a cluster.\n  To use that cluster, run `shoal cluster"
-                " connect` with a manager, and `shoal node add` for new hosts. To take the host"
-                " out, run `shoal node rm` in that cluster."
+                "it is already a node of a cluster.\n  To use that cluster, run `shoal"
+                " cluster connect` with a manager, and `shoal node add` for new hosts. To"
+                " take the host out, run `shoal node rm` in that cluster, which loses the"
+                " host's volumes."
             )
         return Objection(self.name, "", text)
 

@@ -140,8 +140,9 @@ async def _find_hosts(stack: AsyncExitStack, arguments: argparse.Namespace) -> l
     if (first := next((host for host in hosts if host.is_manager), None)) is None:
         raise Unavailable(
             f"no manager was reached. Name one that is left: {RECOVER_COMMAND} USER@HOST. If"
-            " none is left, restore a backup with `shoal restore`, or on new hosts with `shoal"
-            " cluster create --from`"
+            " none is left, restore a backup with `shoal restore`, or on new hosts with"
+            " `shoal cluster create --from`. Changes that the manager or backup lacks are"
+            " lost"
         )
     for host in hosts:
         if not host.known_ids & first.known_ids:

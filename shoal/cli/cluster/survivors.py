@@ -88,8 +88,8 @@ def _no_intact_copy(
 def has_quorum_error(manager: str) -> FailedPrecondition:
     return FailedPrecondition(
         f"{manager} has a quorum, so there is nothing to recover. `shoal cluster status` shows"
-        " the nodes; `shoal node add --replace` replaces a lost one, and `shoal node promote`"
-        " makes a worker a manager."
+        " the nodes; `shoal node add --replace` replaces a lost one, which loses its volumes,"
+        " and `shoal node promote` makes a worker a manager."
     )
 
 
@@ -173,8 +173,11 @@ def next_steps(plan: Plan) -> Iterator[str]:
     if plan.lost:
         name = quote(plan.lost[0].name) if len(plan.lost) == 1 else "NODE"
         yield f"The lost managers are now workers that are down: {names_of(plan.lost)}."
-        yield f"- To replace one: shoal node add --manager --replace {name} USER@HOST"
-        yield f"- To give one up: shoal node rm {name}"
+        yield (
+            "- To replace one, and lose its volumes: shoal node add --manager --replace"
+            f" {name} USER@HOST"
+        )
+        yield (f"- To give one up, and lose its volumes: shoal node rm {name}")
         yield "- To restore the volumes that they had: shoal app restore --lost"
         yield (
             f"- If one returns, it deletes its store and stays a worker until: shoal node"

@@ -34,7 +34,8 @@ def space(host: CheckedHost) -> Iterable[Finding]:
     if found.f_files and found.f_favail < found.f_files / 50:
         yield problem(
             f"{directory} has {found.f_favail} of {found.f_files} inodes left",
-            "remove images and containers that are not used (`docker rmi`, `docker rm`)",
+            "delete unused images with `docker image prune --all`, or stopped containers and"
+            " their files with `docker rm`",
         )
 
 

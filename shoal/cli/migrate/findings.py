@@ -34,7 +34,7 @@ def obstacles(survey: Survey, group: Group) -> Iterator[str]:
         if not is_stopped(member.old):
             yield (
                 f"{member.name} was started again in the Swarm: stop it there, or finish that"
-                " with --back --discard"
+                " with --back --discard, which loses the changes made in Shoal"
             )
     for member in group.pending:
         yield from (f"{member.name}: {problem}" for problem in _of_service(survey, member))

@@ -60,7 +60,8 @@ async def _find_sources(clusters: Clusters, plan: Return) -> None:
     for member in group.members:
         if not is_stopped(member.old) and {*member.progress.volumes} & {*group.copied}:
             plan.obstacles.append(
-                f"{member.name} runs in the Swarm: stop it, or keep its files with --discard"
+                f"{member.name} runs in the Swarm: stop it, or keep its files with --discard,"
+                " which loses the changes made in Shoal"
             )
     for copy in group.copied:
         try:
@@ -71,7 +72,10 @@ async def _find_sources(clusters: Clusters, plan: Return) -> None:
                         f"Shoal's container {user.name} uses {source.title}: stop it"
                     )
         except ClusterError as error:
-            plan.obstacles.append(f"{error}; use --discard to return to the Swarm's old data")
+            plan.obstacles.append(
+                f"{error}; use --discard to return to the Swarm's old data, and lose the"
+                " changes made in Shoal"
+            )
 
 
 async def _source(

@@ -154,8 +154,8 @@ def lost_copies(
             remedy = f"To keep it, first run: shoal volume move {status.name} --to NODE"
             if all(copy.node in down for copy in current):
                 remedy = (
-                    f"Without later changes, `shoal volume promote {status.name}` uses a stale"
-                    " copy, and `shoal app restore --lost` a backup"
+                    f"`shoal volume promote {status.name}` uses a stale copy, and `shoal app"
+                    " restore --lost` a backup; both lose later changes"
                 )
             yield (
                 f"the cluster loses the data in volume {status.name}, which is current only on"

@@ -57,7 +57,7 @@ _SEARCH_SECONDS = 30
 _QUORUM_SECONDS = 45
 _NAME_ALL = (
     "Name all managers whose IP addresses have changed in one command. If most managers are"
-    f" lost for good, run `{RECOVER_COMMAND}`."
+    f" lost for good, run `{RECOVER_COMMAND}`; changes that only they have are lost."
 )
 
 
@@ -187,8 +187,9 @@ async def _current_topology(cluster: Client, *, has_quorum: bool) -> MeshTopolog
     advice = (
         ""
         if has_quorum
-        else ". If the managers have lost their quorum because their IP addresses have changed,"
-        f" run `{RECOVER_COMMAND} USER@HOST...` with all hosts"
+        else ". If the managers have lost their quorum because their IP addresses have"
+        f" changed, run `{RECOVER_COMMAND} USER@HOST...` with all hosts; changes that"
+        " only a missing manager has are lost"
     )
     raise FailedPrecondition(
         f"{cluster.url} is in no mesh, so there are no peers to write{advice}"

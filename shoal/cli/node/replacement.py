@@ -86,8 +86,9 @@ def _is_alive(node: Node) -> FailedPrecondition:
     return FailedPrecondition(
         f"node {node.name} is {node.status.state}, and only a node that is down can be"
         " replaced. If its host has just been lost, wait until `shoal node ls` shows it as"
-        " down. To retire a working node, run `shoal node add USER@HOST`, move its volumes, and"
-        f" run `shoal node rm {quote(node.name)}`. No host was changed."
+        " down. To retire a working node, run `shoal node add USER@HOST`, move its volumes,"
+        f" and run `shoal node rm {quote(node.name)}`; the cluster loses the volumes that stay"
+        " there. No host was changed."
     )
 
 
@@ -106,8 +107,8 @@ def _nothing_to_replace(
     if down:
         example = quote(down[0]) if len(down) == 1 else "NODE"
         advice = (
-            f"Down: {', '.join(down)}. Name the one to replace: shoal node add --replace"
-            f" {example} {host}"
+            f"Down: {', '.join(down)}. The cluster loses the volumes of a replaced node. Name"
+            f" the one to replace: shoal node add --replace {example} {host}"
         )
     name = printable(named or recruit.facts.hostname)
     return FailedPrecondition(f"the cluster has no node named {name}. {advice}")

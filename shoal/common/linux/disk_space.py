@@ -4,7 +4,7 @@ import os
 
 _FULL_FRACTION = 0.01
 _FULL_BYTES = 200 * 10**6
-ADVICE = "remove unused images, containers and volumes"
+ADVICE = "delete unused images; `docker system df` shows what else uses space"
 
 
 def is_full(free: int, total: int) -> bool:

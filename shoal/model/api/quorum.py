@@ -98,5 +98,5 @@ class HostQuorum(FullJSON, frozen=True, kw_only=True):
             f"no quorum: the cluster needs {self.needed} of its {len(self.managers)} managers,"
             f" and there is no response from {silent}. Start them. If their IP addresses have"
             f" changed, run `{repair} USER@HOST...` with the new ones. If they are lost for"
-            f" good, run `{RECOVER_COMMAND}`"
+            f" good, run `{RECOVER_COMMAND}`; changes that only they have are lost"
         )

@@ -85,7 +85,7 @@ def test_acme_order_is_retried_and_expired_certificate_is_removed(
     screen.press(screen.await_problem("site.test cannot be obtained"), "Try again now")
     assert "site.test" in shoal(cluster, "audit", "--caller=dashboard")
     problem = screen.await_problem(f"{address} has expired")
-    screen.press(problem, "Remove the expired one")
+    screen.press(problem, "Delete the expired one")
     expect(problem).to_have_count(0)
     shoal(cluster, "ingress", "off")
 
@@ -132,6 +132,6 @@ def test_full_store_problem_links_to_secrets_and_configs(
     for kind in ("secrets", "configs"):
         dashboard.go("/")
         problem = screen.await_problem("store is .* full")
-        problem.get_by_role("link", name=f"Remove unused {kind}").click()
+        problem.get_by_role("link", name=f"Delete unused {kind}").click()
         expect(dashboard.main.get_by_role("heading", level=1)).to_have_text(kind.title())
     expect(dashboard.row("ballast0").get_by_role("button", name="Remove")).to_be_visible()

@@ -205,7 +205,12 @@ def test_full_disk_is_cleaned_up_and_dead_node_is_removed(
         hosts.docker("m1", "import", str(tmp_path / "layer.tar"), "unused")
         hosts.sandbox("kill", "w1")
         hosts.leave_free((25 << 20) * managers)
-        screen.press(screen.await_problem("The disk of m1 is"), "Remove unused images")
-        screen.press(screen.await_problem("Node w1 is down"), "Remove the node")
+        screen.press(
+            screen.await_problem("The disk of m1 is"),
+            "Delete unused images and the build cache",
+        )
+        screen.press(
+            screen.await_problem("Node w1 is down"), "Remove the node, and lose its volumes"
+        )
         expect(dashboard.main).to_contain_text("No problems")
         dashboard.page.close()

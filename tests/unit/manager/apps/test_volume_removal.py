@@ -97,7 +97,8 @@ async def test_repeated_removal_deletes_what_a_node_kept_but_never_an_external_v
     removal = await nodes.remover.remove()
     assert removal.is_incomplete
     assert removal.volume_notes["shop_data"] == (
-        "node w1 does not respond; run `shoal rm shop --volumes` when it is back"
+        "node w1 does not respond; run `shoal rm shop --volumes` when it is back,"
+        " to delete that copy"
     )
     nodes.items[0] = volume("shop_data")
     assert (await nodes.remover.remove()).volumes == ("shop_data on w1",)
