@@ -243,6 +243,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
             "manager.backup.images.verification",
             "manager.images.transfer",
         ),
+        can_wait=True,
     ),
     Controller(
         "image recovery",
@@ -252,6 +253,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         batch_seconds=0.5,
         needed_if=lambda view: bool(view.all_keyed(ImageBackup)),
         imports=("manager.backup.images.recovery", "manager.images.transfer"),
+        can_wait=True,
     ),
     Controller(
         "volume backups",
@@ -265,6 +267,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         batch_seconds=0.2,
         needed_if=_has_volume_backups,
         imports=("manager.backup.volumes.controller",),
+        can_wait=True,
     ),
     Controller(
         "definition backups",
@@ -274,6 +277,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         batch_seconds=0.2,
         needed_if=lambda view: bool(view.all_keyed(VolumeSchedule)),
         imports=("manager.backup.apps.saving", "manager.images.transfer"),
+        can_wait=True,
     ),
     Controller(
         "canaries",
@@ -309,6 +313,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(IngressSettings, Certificate),
         needed_if=_has_ingress_settings,
         imports=("manager.ingress.certificates.renewal_info",),
+        can_wait=True,
     ),
     Controller(
         "DNS records",
@@ -372,6 +377,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         only_if=reachability.affects_reachability,
         batch_seconds=0.1,
         needed_if=reachability.is_needed,
+        can_wait=True,
     ),
     Controller(
         "floating IP",
@@ -388,6 +394,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         lambda m, _: copies.ImageCopies(m.memory, m.image_hosts, m.env.agents).reconcile,
         woken_by=(Node, Service),
         batch_seconds=copies.SETTLE_SECONDS,
+        can_wait=True,
     ),
     Controller(
         "image prefetch",
@@ -407,6 +414,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         woken_by=(Node,),
         only_if=affects_plugins,
         batch_seconds=0.2,
+        can_wait=True,
     ),
     Controller(
         "alerts",
