@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+from functools import partial
 from pathlib import Path
 
 import structlog
@@ -9,6 +10,7 @@ import structlog
 from agent.disk.state_files import StateFiles
 from agent.images.blobs import BlobStore
 from agent.images.catalog import (
+    FORMAT,
     Catalog,
     check_format,
     decode_catalog,
@@ -16,7 +18,8 @@ from agent.images.catalog import (
     with_inferred_origins,
 )
 from agent.images.catalog_recovery import find_unrecorded
-from shoal.common.linux.checked_reads import DamagedFile, read_checked
+from agent.images.manifest import digest_of
+from shoal.common.linux.checked_reads import DamagedFile, parse_checked, read_checked
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.host_problems import Remedy
 
@@ -33,7 +36,8 @@ _NAME_THEM = (
 class CatalogFile:
     """The file `catalog.json`, which is always replaced as a whole, and its spare copy.
 
-    Blobs do not tell their names, so only the copy can bring those back.
+    Blobs do not tell their names, so only the copy can bring those back. It begins with its
+    digest, which `catalog.json` cannot have, because earlier versions write that file too.
     """
 
     def __init__(self, path: Path, files: StateFiles) -> None:
@@ -43,16 +47,18 @@ class CatalogFile:
 
     def read(self, blobs: BlobStore) -> Catalog:
         """Load the catalog, or rebuild it. Raises Internal if it has a newer format."""
+        copy = self._read_copy()
         try:
-            version, catalog = self._files.read_checked(self._path, decode_catalog)
+            content = self._files.read_checked(self._path, bytes)
+            version, catalog = parse_checked(self._path, content, partial(_decode, copy))
         except FileNotFoundError:
-            catalog = self._rebuild(blobs, None)
+            catalog = self._rebuild(blobs, copy, None)
         except DamagedFile as damage:
-            catalog = self._rebuild(blobs, damage)
+            catalog = self._rebuild(blobs, copy, damage)
         else:
             check_format(version)
-            if (copy := self._read_copy()) is None or copy.records != catalog.records:
-                self._write_copy(encode_catalog(catalog))
+            if copy != content:
+                self._write_copy(content)
         return Catalog(
             {key: with_inferred_origins(record) for key, record in catalog.records.items()}
         )
@@ -70,8 +76,9 @@ class CatalogFile:
         save(self._path, content, replace_file)
         self._write_copy(content)
 
-    def _rebuild(self, blobs: BlobStore, damage: DamagedFile | None) -> Catalog:
-        known = self._read_copy() or Catalog({})
+    def _rebuild(self, blobs: BlobStore, copy: bytes, damage: DamagedFile | None) -> Catalog:
+        version, known = decode_catalog(copy) if copy else (FORMAT, Catalog({}))
+        check_format(version)
         found = find_unrecorded(known, blobs)
         effect = (
             f"Shoal has rebuilt the list of images, but the names of {len(found)} are lost."
@@ -95,20 +102,40 @@ class CatalogFile:
         """End the report about lost names."""
         self._files.damaged.repaired(self._path)
 
-    def _read_copy(self) -> Catalog | None:
+    def _read_copy(self) -> bytes:
+        """Return the catalog in the copy; empty if there is no whole one."""
         try:
-            return read_checked(self._copy, decode_catalog)[1]
+            return read_checked(self._copy, _without_digest)
         except FileNotFoundError:
-            return None
+            return b""
         except DamagedFile as damage:
             self._files.damaged.discard(damage)
-            return None
+            return b""
 
     def _write_copy(self, content: bytes) -> None:
         """Replace the copy. It is not synced: the next start checks it."""
         try:
-            replace_file(self._copy, content, sync="none")
+            replace_file(self._copy, _digest_line(content) + content, sync="none")
         except OSError as error:
             _log.warning("no copy of the image catalog is kept", reason=str(error))
             with contextlib.suppress(OSError):
                 os.unlink(self._copy)  # an old copy would bring back old names
+
+
+def _decode(copy: bytes, content: bytes) -> tuple[int, Catalog]:
+    """Decode the catalog. No change of images alters just one byte, but a flipped bit does."""
+    is_similar = len(copy) == len(content) and copy != content
+    if is_similar and sum(a != b for a, b in zip(copy, content, strict=True)) == 1:
+        raise ValueError("one byte differs from its copy")
+    return decode_catalog(content)
+
+
+def _digest_line(content: bytes) -> bytes:
+    return f"{digest_of(content)}\n".encode()
+
+
+def _without_digest(copy: bytes) -> bytes:
+    content = copy.partition(b"\n")[2]
+    if not copy.startswith(_digest_line(content)):
+        raise ValueError("it does not match its digest")
+    return content

@@ -28,6 +28,7 @@ from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from agent.disk.state_files import StateFiles
 from agent.disk.tree_removal import temporary_directory
@@ -73,6 +74,8 @@ from shoal.common.clock import Clock
 from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
+
+_log = structlog.get_logger(__name__)
 
 
 class ImageStore:
@@ -350,6 +353,7 @@ class ImageStore:
             for record in tuple(self._catalog.records.values()):
                 is_gone = record.doomed or self._was_removed(record)
                 if is_gone and not self._in_use.users_of(record.id):
+                    _log.info("removal of image finished", image=record.id, names=record.tags)
                     await self._delete(record)
         for image in await asyncio.to_thread(self.incomplete):
             for file in self.lost_blobs(image.id):

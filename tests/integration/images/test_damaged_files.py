@@ -197,6 +197,14 @@ async def test_mounted_layer_is_kept_when_nothing_else_is_left(host, tmp_path):
         libc.detach_mount(merged)
 
 
+@pytest.mark.parametrize("kind", ["catalog", "catalog copy"])
+async def test_flipped_bit_in_a_name_is_corrected(host, kind):
+    file = file_of(host, kind)
+    file.write_bytes((right := file.read_bytes()).replace(b"own:1", b"own:3", 1))
+    assert (await host.start()).store.find("own:1").repo_tags == ("own:1",)
+    assert file.read_bytes() == right
+
+
 async def test_catalog_of_later_version_is_not_rebuilt(host):
     (file := host.images / "catalog.json").write_bytes(b'{"format": 2, "images": {}}')
     with pytest.raises(Internal, match="has format 2"):
