@@ -1,0 +1,57 @@
+"""Which failures of a task count against its image, and what their message says."""
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from agent.engine.image_failures import ImageFailures
+from agent.images.suspects import TRUSTED_SECONDS, Suspect, Suspects
+from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
+from shoal.model.states import ENDED_BY_SHUTDOWN
+from tests.unit.agent.engine.test_task_containers import make_container, make_record
+
+EXITED = RuntimeFailure("task: non-zero exit (1)", exit_code=1)
+
+
+def failed(tmp_path, error, /, lost=(), **state):
+    """Return the error that the task gets, and whether it has counted."""
+    failures, container = ImageFailures(lambda: None), make_container(tmp_path, make_record())
+    failures.on_failure = Mock(return_value=lost)
+    container.change_state(**state)
+    with pytest.raises(type(error)) as raised, failures.counted(container, "web:1"):
+        raise error
+    return raised.value, failures.on_failure.called
+
+
+async def test_failure_names_the_lost_file_of_its_image(tmp_path):
+    assert failed(tmp_path, EXITED) == (EXITED, True)
+    error, _ = failed(tmp_path, EXITED, [Path("/blob")])
+    assert str(error) == f"{EXITED}; its image is damaged on this node, which has lost /blob"
+    assert error.exit_code == 1
+
+
+@pytest.mark.parametrize(
+    ("error", "state"),
+    [
+        (EXITED, {"oom_killed": True}),
+        (EXITED, {"error": ENDED_BY_SHUTDOWN}),
+        (RuntimeFailure("port in use", retryable=True), {}),
+        (OwnerEnded("its owner has ended"), {}),
+    ],
+)
+async def test_failure_with_another_cause_does_not_count(tmp_path, error, state):
+    assert failed(tmp_path, error, **state) == (error, False)
+
+
+def test_image_is_verified_at_second_failure_and_again_after_a_day():
+    now = Mock(return_value=0.0)
+    suspects, suspect = Suspects(now), Suspect(image_id="sha256:a", name="web:1")
+
+    def fail():
+        suspects.task_failed(suspect)
+        return suspects.take()
+
+    assert [fail() for _ in range(5)] == [None, suspect, None, None, None]
+    now.return_value = TRUSTED_SECONDS
+    assert [fail(), fail()] == [None, suspect]
