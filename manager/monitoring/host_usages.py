@@ -38,7 +38,13 @@ class HostUsages:
         self.silent: set[NodeID] = set()
         self.long_silent: set[NodeID] = set()
         self._silent_since: dict[NodeID, float] = {}
+        self._answered: set[NodeID] = set()
         self.have_answered = asyncio.Event()
+
+    @property
+    def unreported(self) -> frozenset[NodeID]:
+        """The nodes that have not answered yet, or not the last request."""
+        return frozenset(self._hosts()) - self._answered
 
     def _hosts(self) -> list[NodeID]:
         return [node.id for node in self._view.nodes() if not is_down(node)]
@@ -46,6 +52,7 @@ class HostUsages:
     def _hosts_to_read(self) -> list[NodeID]:
         """Return the nodes to poll, and stop tracking down nodes as unresponsive."""
         hosts = self._hosts()
+        self._answered.intersection_update(hosts)
         for node in self._silent_since.keys() - hosts:
             self._end_silence(node)
         return hosts
@@ -84,25 +91,37 @@ class HostUsages:
                 async with awake_timeout(USAGE_SECONDS):
                     sending = agent_client(self._agents, node).send(Request("GET", target))
                     response = await stack.enter_async_context(sending)
-                self._end_silence(node)
-                if response.status != 200:
+                if 400 <= response.status < 500:  # an older agent
                     self.usages.pop(node, None)
+                    self._note_answer(node)
                     return
-                lines, seconds = response.lines(), USAGE_SECONDS
-                while line := await _next_line(lines, seconds):
-                    seconds = 2 * USAGE_SECONDS
+                lines = response.lines()
+                line = await _next_line(lines, USAGE_SECONDS) if response.status == 200 else b""
+                if not line:
+                    self._note_silence(node)
+                while line:
                     self.usages[node] = msgspec.json.decode(line, type=HostUsage)
-                    self._note_answer()
+                    self._note_answer(node)
+                    line = await _next_line(lines, 2 * USAGE_SECONDS)
         except (ClusterError, OSError, msgspec.MsgspecError):
-            self.silent.add(node)
-            since = self._silent_since.setdefault(node, awake_time())
-            if awake_time() - since >= _LONG_SILENCE_SECONDS:
-                self.long_silent.add(node)
-            self._note_answer()
+            self._note_silence(node)
 
-    def _note_answer(self) -> None:
+    def _note_silence(self, node: NodeID) -> None:
+        self.silent.add(node)
+        self._answered.discard(node)
+        since = self._silent_since.setdefault(node, awake_time())
+        if awake_time() - since >= _LONG_SILENCE_SECONDS:
+            self.long_silent.add(node)
+        self._check_all_heard()
+
+    def _note_answer(self, node: NodeID) -> None:
+        self._end_silence(node)
+        self._answered.add(node)
+        self._check_all_heard()
+
+    def _check_all_heard(self) -> None:
         if not self.have_answered.is_set() and all(
-            node in self.usages or node in self.silent for node in self._hosts()
+            node in self._answered or node in self.silent for node in self._hosts()
         ):
             self.have_answered.set()
 

@@ -91,8 +91,8 @@ class ProblemWatch:
         now = monotonic()
         pause = _INGRESS_USAGE_SECONDS if active_settings(self._view) else _USAGE_SECONDS
         if now - self._asked_at >= pause or (had_quorum and self.lost_quorum_at):
+            self._asked_at = now  # first: a short term must not spend all its time waiting
             await self.hosts.ask()
-            self._asked_at = now
         return await self.look()
 
     async def follow(self) -> None:
@@ -140,6 +140,7 @@ class ProblemWatch:
                 quorum=self.lost_quorum_at is None,
                 silent=frozenset(self.hosts.silent),
                 long_silent=frozenset(self.hosts.long_silent),
+                unreported=self.hosts.unreported,
                 usages=dict(self.hosts.usages),
                 clock_problems=self._operations.clock_reports.current(),
                 stores=dict(self._view.store_usages),

@@ -121,13 +121,17 @@ def _against_failure(
     elif cause.kind is ProblemKind.UNHEALTHY:
         yield make.edit("Edit the health check", "--health-cmd COMMAND")
     elif cause.kind is ProblemKind.OUT_OF_MEMORY and task and (limit := memory_limit(task)):
-        more = Input(name="LimitMemory", label="Memory limit", value=f"{2 * limit // _MIB}M")
-        yield make.change("Raise the limit", f"--limit-memory {more.value}", more)
+        yield raise_memory_limit(make, limit)
     else:
         yield make.edit()
     if standing.tasks.given_up:
         yield make.restart()
     yield make.tasks() if cause.kind is ProblemKind.CANNOT_START else make.logs()
+
+
+def raise_memory_limit(make: ServiceActions, limit: int) -> Action:
+    more = Input(name="LimitMemory", label="Memory limit", value=f"{2 * limit // _MIB}M")
+    return make.change("Raise the limit", f"--limit-memory {more.value}", more)
 
 
 def other_port(view: View, service: Service, taken: int) -> Action:

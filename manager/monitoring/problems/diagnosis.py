@@ -25,7 +25,9 @@ from manager.monitoring.problems.failed_restores import failed_restores
 from manager.monitoring.problems.floating_ip import floating_ip_problems, is_paused_keepalived
 from manager.monitoring.problems.git_sources import with_git_problems
 from manager.monitoring.problems.host_reports import reported_problems
+from manager.monitoring.problems.killed_processes import killed_processes
 from manager.monitoring.problems.log_servers import unreachable_log_servers
+from manager.monitoring.problems.missing_reports import missing_reports
 from manager.monitoring.problems.partial_updates import partial_updates
 from manager.monitoring.problems.quorum import is_lost, quorum_of
 from manager.monitoring.problems.reboots import reboot_problems
@@ -77,7 +79,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
             for node in lost
             if facts.quorum or node.manager is None or by_host[node.id]
         ),
-        *shutdowns.planned_outages(view, quorum, planned, by_host),
+        *shutdowns.planned_outages(view, quorum, planned, by_host, facts),
         *(
             hosts.filling_disk(view, node, usage, by_host[node.id])
             for node, usage in filling.values()
@@ -91,6 +93,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *reboot_problems(view, facts.now),
         *volumes.left_behind(view, facts),
         *(service_problem(view, group, facts) for group in by_id.values()),
+        *killed_processes(view, facts, troubled),
         *partial_updates(view, facts, troubled),
         *canary_problems(view, facts, troubled),
         *services_at_max(view, facts, troubled),
@@ -110,7 +113,8 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
 
 
 def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
-    yield from unreachable_nodes(view, facts)
+    yield from (unreachable := list(unreachable_nodes(view, facts)))
+    yield from missing_reports(view, facts, unreachable)
     yield from unsteady_leader(view, facts)
     yield from copied_nodes(view)
 

@@ -43,6 +43,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     """Observed cluster state. If `quorum` is false, `now` is when the quorum was lost.
 
     `silent` holds the nodes that do not respond. `clock_problems` arrive also from those.
+    `unreported` also has the nodes that have not answered yet.
 
     `eager` is for interactive users: it includes problems that are too recent for an alert.
     """
@@ -52,6 +53,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     quorum: bool = True
     silent: frozenset[NodeID] = frozenset()
     long_silent: frozenset[NodeID] = frozenset()
+    unreported: frozenset[NodeID] = frozenset()
     usages: Mapping[NodeID, HostUsage] = field(default_factory=dict)
     clock_problems: Mapping[NodeID, Sequence[HostProblem]] = field(default_factory=dict)
     stores: Mapping[NodeID, StoreUsage] = field(default_factory=dict)

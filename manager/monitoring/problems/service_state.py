@@ -48,6 +48,7 @@ class Standing(Struct, frozen=True, kw_only=True):
         blocked: the oldest task that reports why it cannot proceed.
         slowest: the task that has been starting longest; tasks waiting their turn rank last.
         undone: the task that caused a rollback.
+        is_first_start: the service has its first spec, and no task of it has been replaced.
         ailing: a task that runs, but whose last health check has failed.
     """
 
@@ -58,6 +59,7 @@ class Standing(Struct, frozen=True, kw_only=True):
     blocked: Task | None
     slowest: Task | None
     undone: Task | None
+    is_first_start: bool = False
     ailing: Task | None = None
 
     @property
@@ -118,6 +120,8 @@ def standing_of(view: View, service: Service) -> Standing:
             default=None,
         ),
         undone=max(undone, key=creation_order, default=None),
+        is_first_start=service.update_status is None
+        and all(task.wanted and not task.ended for task in everyone),
     )
 
 

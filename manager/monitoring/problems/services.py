@@ -10,7 +10,7 @@ from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import Standing, exit_code_of, was_rolled_back
-from manager.monitoring.problems.slow_starts import SLOW, slowness
+from manager.monitoring.problems.slow_starts import SLOW, is_early, slowness
 from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
@@ -119,7 +119,7 @@ def trouble_of_service(standing: Standing, facts: Facts) -> Trouble | None:
         cause = Cause(ProblemKind.ROLLOUT_STUCK, "it is paused", reason)
         return Trouble(standing, cause, task, service.updated_at)
     if (slow := standing.slowest) and (delay := slowness(standing, slow, facts)):
-        return Trouble(standing, delay, slow, slow.created_at, now - slow.created_at < SLOW)
+        return Trouble(standing, delay, slow, slow.created_at, is_early(standing, slow, now))
     if status and was_rolled_back(service) and now - status.started_at < ROLLBACK_SHOWN:
         if standing.undone and task is not standing.undone:
             cause = cause_of(standing.undone, _NO_OUTPUT, 0)

@@ -1,7 +1,12 @@
-"""Says that a node is shutting down or rebooting. It is planned, so it is no alert."""
+"""Says that a node is shutting down or rebooting: no alert, unless services wait too long."""
 
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta
 
+from msgspec.structs import replace
+
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.hosts import lost_host
 from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble
 from manager.monitoring.problems.wording import listed, sentences
@@ -11,17 +16,28 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shutdowns import RETURN_TIME, NodeShutdown, Stage
 
+_REBOOT_TIME = timedelta(minutes=2)
+"""How long services may wait for a node that is off before that is an outage."""
+
 
 def planned_outages(
     view: View,
     quorum: Quorum,
     nodes: Sequence[Node],
     troubles: Mapping[NodeID, Sequence[Trouble]],
+    facts: Facts,
 ) -> Iterator[Problem]:
     """Yield a notice for each node with a shutdown record, with the services that await it."""
     for node in nodes:
-        if (record := view.keyed(NodeShutdown, node.id)) is not None:
-            yield _notice(quorum, node, record, troubles.get(node.id, ()))
+        if (record := view.keyed(NodeShutdown, node.id)) is None:
+            continue
+        waiting = troubles.get(node.id, ())
+        off_since = node.lost_since or node.down_since or record.began_at or record.created_at
+        if waiting and not node.is_connected and facts.now - off_since >= _REBOOT_TIME:
+            title = f"Node {node.name} has not returned from its shutdown"
+            yield replace(lost_host(view, quorum, node, waiting, facts), title=title)
+        else:
+            yield _notice(quorum, node, record, waiting)
 
 
 def _notice(
@@ -36,6 +52,12 @@ def _notice(
     elif record.began_at is None:
         state, doing = "is about to reboot", "The tasks that can move have left it"
     names = tuple(trouble.name for trouble in troubles)
+    outlook = (
+        f"If it stays off for {_REBOOT_TIME.seconds // 60} minutes, this counts as an outage"
+        if troubles
+        else "If it is rebooting, there is nothing to do. It counts as lost once it has been"
+        f" off for {minutes} minutes"
+    )
     return Problem(
         id=SHUTDOWN + node.id,
         kind=ProblemKind.HOST_LOST,
@@ -45,8 +67,7 @@ def _notice(
             doing,
             f"Until it returns: {listed(one.effect for one in troubles)}" if troubles else "",
             quorum.sentence if node.manager is not None and not node.is_connected else "",
-            "If it is rebooting, there is nothing to do. It counts as lost once it has been"
-            f" off for {minutes} minutes",
+            outlook,
         ),
         since=record.created_at,
         services=names,

@@ -1,6 +1,6 @@
 """Explains why a task that reports no error is not running yet."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from manager.monitoring.problems.causes import Cause, awaits_owner, owner_cause
 from manager.monitoring.problems.facts import Facts, TaskOutput
@@ -13,10 +13,18 @@ from shoal.model.states import TaskState
 
 SLOW = timedelta(seconds=20)
 """After this time, a slow task is a problem."""
+_FIRST_START = timedelta(minutes=10)
+"""A new service gets this long to pull its image and set up its data. Nobody misses it yet."""
 _NOTICED = timedelta(seconds=3)
 """Interactive users get a warning after this time, since a hang looks like a slow start."""
 _STILL = timedelta(seconds=1)
 """No early warning for a task whose status changed within this time."""
+
+
+def is_early(standing: Standing, task: Task, now: datetime) -> bool:
+    """Whether a task that is not running may still be starting normally."""
+    is_new = standing.is_first_start and now - standing.service.created_at < _FIRST_START
+    return is_new or now - task.created_at < SLOW
 
 
 def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
@@ -25,9 +33,9 @@ def slowness(standing: Standing, task: Task, facts: Facts) -> Cause | None:
     age = facts.now - task.created_at
     is_still = age >= _NOTICED and facts.now - status.timestamp >= _STILL
     is_noticed = facts.eager and (is_still or bool(output.health))
-    if output.is_passing or (
-        age < SLOW and (not is_noticed or _has_short_wait(standing, task))
-    ):
+    if output.is_passing or (not facts.eager and is_early(standing, task, facts.now)):
+        return None
+    if age < SLOW and (not is_noticed or _has_short_wait(standing, task)):
         return None
     kind = ProblemKind.ROLLOUT_STUCK if standing.is_rolling_out else ProblemKind.BELOW_REPLICAS
     if awaits_owner(task):

@@ -9,6 +9,9 @@ from shoal.model.api.apps import AppStatus, Plan, PlannedChange, ServiceStatus
 from shoal.model.formats.port_ranges import with_ranges
 from shoal.model.formats.wording import counted
 
+_JOB_STATES = ("scheduled", "completed")
+"""Such a service needs no running task, so it is not among an app's replicas."""
+
 
 def addresses(services: Iterable[ServiceStatus]) -> str:
     return ", ".join(
@@ -23,8 +26,9 @@ def print_apps(apps: Sequence[AppStatus], state_of: Callable[[AppStatus], str]) 
     has_reviews = any(app.review for app in apps)
 
     def row(app: AppStatus) -> tuple[str, ...]:
-        running = sum(service.running for service in app.services)
-        desired = sum(service.desired for service in app.services)
+        lasting = [service for service in app.services if service.state not in _JOB_STATES]
+        running = sum(service.running for service in lasting)
+        desired = sum(service.desired for service in lasting)
         cells = app.name, str(app.version), f"{running}/{desired}", state_of(app)
         review = app.review and f"{app.review.name} of {app.review.of}, {lifetime(app.review)}"
         return (*cells, addresses(app.services), *[review or ""] * has_reviews)

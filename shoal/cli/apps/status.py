@@ -16,7 +16,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.node_dependencies import NodeDependency
-from shoal.model.api.problems import ON_ONE_NODE, Problem, ProblemKind, Severity
+from shoal.model.api.problems import NO_QUORUM, ON_ONE_NODE, Problem, ProblemKind, Severity
 from shoal.model.api.shoal_routes import APP_LIST, NODE_DEPENDENCIES, PROBLEMS
 from shoal.model.apps.names import service_name
 from shoal.model.errors import InvalidArgument, NotFound, PermissionDenied
@@ -56,7 +56,7 @@ def run(arguments: argparse.Namespace) -> int:
 
 async def _show(client: Client, arguments: argparse.Namespace) -> int:
     problems, apps = await client.get(PROBLEMS.path(), list[Problem]), list[AppStatus]()
-    has_quorum = all(problem.kind is not ProblemKind.QUORUM_LOST for problem in problems)
+    has_quorum = all(problem.id != NO_QUORUM for problem in problems)
     is_named = bool(arguments.target or app_flag(arguments))
     if has_quorum and is_named:
         name = await qualified_name(client, arguments, arguments.target)
@@ -73,7 +73,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.json:
         print(msgspec.json.encode(status).decode())
         return int(status.down)
-    _print_problems(problems)
+    print_problems(problems, apps)
     if has_quorum:
         await _print_apps(
             client, apps, apps[0].name if is_named else _app_of_directory(arguments)
@@ -172,8 +172,12 @@ def _app_of_directory(arguments: argparse.Namespace) -> str:
         return ""
 
 
-def _print_problems(problems: Sequence[Problem]) -> None:
-    if not problems:
+def print_problems(problems: Sequence[Problem], apps: Sequence[AppStatus]) -> None:
+    """Print the problems. A service is down for some seconds before it has one."""
+    down = [service_name(app.name, s.name) for app in apps for s in app.services if s.down]
+    if down and not problems:
+        print(printable(f"Not running yet, with no error so far: {', '.join(down)}."))
+    elif not problems:
         print("No problems.")
     for problem in problems:
         print(printable(f"{problem.severity}: {problem.title}"))

@@ -1,7 +1,7 @@
 """Connects to a saved cluster through the first of its managers that responds."""
 
 import sys
-from collections.abc import AsyncIterator, Callable, Container
+from collections.abc import AsyncIterator, Callable, Container, Mapping
 from contextlib import (
     AbstractAsyncContextManager,
     AsyncExitStack,
@@ -21,8 +21,13 @@ from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 
 _CONNECT_SECONDS = 10
 """How long ssh waits for a manager while there is another one to try."""
+_OR_ANOTHER = "If the managers have changed, name one with `shoal cluster connect USER@HOST`."
 
 Connect = Callable[[Endpoint], AbstractAsyncContextManager[Client]]
+
+
+class _NoManager(FailedPrecondition):
+    """A host responds, and is not one of the cluster's managers."""
 
 
 @asynccontextmanager
@@ -36,6 +41,7 @@ async def connect_to_manager(
     """
     nodes = [node for node in cluster.candidates if node.node_id not in avoid]
     failures: list[str] = []
+    errors: dict[str, ClusterError] = {}
     chosen: tuple[SavedNode, Client, SwarmState] | None = None
     async with AsyncExitStack() as stack:
         for index, node in enumerate(nodes):
@@ -51,13 +57,14 @@ async def connect_to_manager(
                 _check_manager(cluster, node, state)
             except ClusterError as error:
                 failures.append(printable(f"{who}{error}"))
+                errors[node.url] = error
                 continue
             if state.cluster.id or chosen is None:
                 chosen = node, client, state
             if state.cluster.id:
                 break
         if chosen is None:
-            raise _no_manager(cluster, failures)
+            raise _no_manager(cluster, failures, errors)
         if chosen[0] is not nodes[0] or chosen[0] in cluster.learned:
             for failure in failures:
                 print(f"warning: {failure}; using {printable(chosen[0].url)}", file=sys.stderr)
@@ -75,9 +82,10 @@ def _introduce(learned: SavedNode) -> str:
 def _check_manager(cluster: SavedCluster, node: SavedNode, state: SwarmState) -> None:
     """A host that was set up anew may be in another cluster, which must not get the command."""
     if state.cluster.key != cluster.id if state.cluster.id else state.node_id != node.node_id:
-        raise FailedPrecondition(f"{node.url} is no longer in the cluster")
+        raise _NoManager(f"{node.url} is no longer in the cluster")
     if not state.control_available:
-        raise FailedPrecondition(f"{node.url}: {state.error or 'it is not a manager'}")
+        kind = FailedPrecondition if state.error else _NoManager
+        raise kind(f"{node.url}: {state.error or 'it is not a manager'}")
 
 
 def _prefer(cluster: SavedCluster, manager: SavedNode) -> None:
@@ -92,10 +100,24 @@ def _prefer(cluster: SavedCluster, manager: SavedNode) -> None:
         update_cluster(cluster.id, move_first)
 
 
-def _no_manager(cluster: SavedCluster, failures: list[str]) -> Unavailable:
+def _no_manager(
+    cluster: SavedCluster, failures: list[str], errors: Mapping[str, ClusterError]
+) -> Unavailable:
     remedy = (
         "Name a manager with `shoal cluster connect USER@HOST`, or stop using this cluster with"
         " `shoal cluster use --none`."
     )
+    silent = [
+        node
+        for node in cluster.candidates
+        if node.is_manager and node.url in errors
+        if not isinstance(errors[node.url], _NoManager)
+    ]
+    if silent:  # naming another manager helps only if there is one
+        hosts = " or ".join(node.name or node.url for node in silent)
+        check = f"Check that {hosts} is on and reachable, and run `shoal doctor` there."
+        remedy = printable(
+            check if len(cluster.manager_urls) == 1 else f"{check} {_OR_ANOTHER}"
+        )
     problem = f"no manager of the cluster {printable(cluster.name)} is available:"
     return Unavailable("\n  ".join([problem, *failures, remedy]))

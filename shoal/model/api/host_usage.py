@@ -7,6 +7,8 @@ from shoal.model.formats.json_names import SwarmJSON
 
 USAGE_SECONDS = 2.0
 """Seconds between two samples of the usage stream."""
+OOM_KILL_SECONDS = 300
+"""How long a process that was killed for lack of memory is reported."""
 
 
 class FailingRoute(SwarmJSON, frozen=True, kw_only=True):
@@ -30,6 +32,13 @@ class FailingLogServer(SwarmJSON, frozen=True, kw_only=True):
     address: str
     seconds: int
     error: str
+
+
+class TaskOomKills(SwarmJSON, frozen=True, kw_only=True):
+    """How many processes the kernel has recently killed in a task that still runs."""
+
+    task: str
+    kills: int
 
 
 class HostUsage(SwarmJSON, frozen=True, kw_only=True):
@@ -60,6 +69,7 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     ignores_memory_limits: bool = False
     failing_log_servers: tuple[FailingLogServer, ...] = ()
     problems: tuple[HostProblem, ...] = ()
+    oom_kills: tuple[TaskOomKills, ...] = ()
 
 
 class HealthCheck(SwarmJSON, frozen=True):

@@ -59,8 +59,6 @@ NO_QUORUM, TWO_MANAGERS = "quorum", "managers"
 """The IDs of a lost quorum and of the risk of two managers. Others have their kinds too."""
 NO_REPORT = "no-report"
 """The ID of the notice that the diagnosis lacks the reports of some nodes."""
-STARTING = "starting/"
-"""With a service's name, the ID of the notice that its first start is slow."""
 PARTLY_UPDATED = "partly-updated/"
 """With an app's name, the ID of the problem that its services have different releases."""
 SHUTDOWN = "shutdown/"
@@ -138,5 +136,5 @@ class Problem(FullJSON, frozen=True, kw_only=True):
 
 def is_alerted(problem: Problem) -> bool:
     """Whether a problem that lasts becomes an alert."""
-    is_notice = problem.id == NO_REPORT or problem.id.startswith((SHUTDOWN, STARTING))
+    is_notice = problem.id == NO_REPORT or problem.id.startswith(SHUTDOWN)
     return problem.kind not in NEVER_ALERTED and not is_notice

@@ -92,7 +92,9 @@ class GitCluster:
             )
             found = await watch.look()
         shown = (p for p in found if p.services or p.id.startswith("git/"))
-        return [problem for problem in shown if problem.kind != "route"]
+        return [
+            problem for problem in shown if problem.kind not in ("route", "node-unreachable")
+        ]
 
     @property
     def tokens(self) -> list[str]:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import standing_of
-from shoal.model.api.host_usage import FailingLogServer, HostUsage
+from shoal.model.api.host_usage import FailingLogServer, HostUsage, TaskOomKills
 from shoal.model.api.problems import Problem, is_alerted
 from shoal.model.backup import LastBackup
 from shoal.model.container import Mount
@@ -72,11 +72,35 @@ def manager(name: str, state: NodeState = NodeState.READY) -> Node:
 
 
 def test_starting_task_is_a_problem_only_when_slow() -> None:
+    starting = make_task(state=TaskState.PREPARING, created=DAY)
+    assert not problems(WEB, starting, now=DAY + 10)
+    (problem,) = problems(WEB, starting, now=DAY + 30)
+    assert problem.title == "web is down: a task waits for image app:1"
+
+
+def test_slow_first_start_is_a_warning_without_an_alert_for_10_minutes() -> None:
     starting = make_task(state=TaskState.PREPARING)
-    assert not problems(WEB, starting)
-    assert (
-        problems(WEB, starting, now=30)[0].title == "web is down: a task waits for image app:1"
+    assert not problems(WEB, starting, now=599)
+    (shown,) = problems(WEB, starting, now=599, eager=True)
+    assert (shown.severity, shown.title.partition(":")[0]) == (
+        "warning",
+        "web is still starting",
     )
+    assert problems(WEB, starting, now=600)[0].severity == "critical"
+    stopped = replace(make_task("t0"), desired_state=TaskState.SHUTDOWN)
+    assert problems(WEB, stopped, starting, now=30)[0].severity != "warning"
+
+
+@pytest.mark.parametrize(("kills", "severity"), [(1, "warning"), (60, "error")])
+def test_oom_kills_in_a_running_task_are_a_problem(kills: int, severity: str) -> None:
+    limits = ResourceRequirements(limits=Limit(memory_bytes=64 << 20))
+    template = replace(WEB.spec.task_template, resources=limits)
+    service = make_service(spec=replace(WEB.spec, task_template=template))
+    task = make_task(service=service)
+    usages = {task.node_id: HostUsage(oom_kills=(TaskOomKills(task=task.id, kills=kills),))}
+    (problem,) = problems(service, task, usages=usages)
+    assert (problem.kind, problem.severity) == ("out-of-memory", severity)
+    assert problem.actions[0].command == "docker service update --limit-memory 128M web"
 
 
 @pytest.mark.parametrize(
@@ -267,3 +291,14 @@ def test_rebooting_node_is_one_calm_notice_and_no_alert() -> None:
     assert not is_alerted(notice)
     (notice,) = problems(make_node("n2"), record)
     assert notice.title == "Node host-n2 is shutting down"
+
+
+def test_services_that_await_a_rebooting_node_are_an_outage_after_2_minutes() -> None:
+    record = NodeShutdown(id=NodeShutdown.id_for("n2"), boot_id="b1", began_at=at(0))
+    node, service = make_node("n2", state=NodeState.DOWN, down_since=at(20)), bound_to("n2")
+    off = node, record, service, waiting(service, "no suitable node (1 of 2: node is down)")
+    (early,), (late,) = problems(*off, now=139), problems(*off, now=140)
+    assert (is_alerted(early), "nothing to do" in early.reason) == (False, False)
+    assert (late.id, late.severity, is_alerted(late)) == ("host/n2", "critical", True)
+    assert late.title == "Node host-n2 has not returned from its shutdown"
+    assert "nothing to do" in problems(node, record, now=500)[0].reason

@@ -2,8 +2,9 @@
 
 import pytest
 
+from shoal.cli.apps.listings import print_apps
 from shoal.cli.apps.open_app import urls_of
-from shoal.cli.apps.status import app_state, is_down, problems_of
+from shoal.cli.apps.status import app_state, is_down, print_problems, problems_of
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.canaries import CanaryStatus
 from shoal.model.api.problems import Problem, ProblemKind, Severity
@@ -74,3 +75,16 @@ def test_start_page_comes_before_paths_and_ports_and_databases_are_no_url():
         "https://a.test/api",
         "http://[fd00::1]:8080",
     ]
+
+
+def test_replicas_of_an_app_leave_out_its_cron_jobs(capsys) -> None:
+    web = ServiceStatus(name="web", id="1", image="i", state="running", running=5, desired=5)
+    job = ServiceStatus(name="mail", id="2", image="i", state="scheduled", desired=1)
+    print_apps([AppStatus(name="shop", services=(web, job, job))], app_state)
+    assert capsys.readouterr().out.split()[-2:] == ["5/5", "running"]
+
+
+def test_status_does_not_say_no_problems_while_a_service_is_down(capsys) -> None:
+    web = ServiceStatus(name="web", id="1", image="i", state="starting", desired=1, down=True)
+    print_problems([], [AppStatus(name="shop", services=(web,))])
+    assert capsys.readouterr().out == "Not running yet, with no error so far: shop_web.\n"
