@@ -48,6 +48,8 @@ def add_usage_route(
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
             unreachable_nodes=probe.unreachable,
+            lossy_nodes=probe.quality.lossy,
+            large_packets_lost=probe.quality.dropping_large,
             failing_log_servers=engine.log_forwarding.failing_servers(),
             problems=problems.all(),
         )

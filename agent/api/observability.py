@@ -10,6 +10,7 @@ from aiohttp import web
 from agent.api.cluster import ClusterGateway
 from agent.api.log_search import LogSearchHandler
 from agent.api.metrics import MetricsHandler
+from agent.cluster.hung_manager import watch_manager
 from agent.config import AgentConfig
 from agent.disk.disk_watch import DiskWatch
 from agent.engine.engine import Engine
@@ -55,6 +56,7 @@ def observe_host(
         "disks": DiskWatch(config.state, parts, HostProblems(config.run)).run,
         "charts": recorder.run,
         "log archive": engine.log_archive.run,
+        "manager watch": partial(watch_manager, config.host),
         "recent activity": activity.run,
         "starvation": partial(report_starvation, HostProblems(config.run), waited_seconds),
     }

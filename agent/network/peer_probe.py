@@ -14,6 +14,7 @@ import structlog
 from agent.network.desired_state import GatewayNetwork, Peer
 from agent.network.link_plan import gateway_of
 from agent.network.nftables.host_table import PROBE_PORT
+from agent.network.path_quality import PathQuality
 from shoal.common.clock import monotonic
 from shoal.common.linux import ping
 from shoal.model.errors import Unavailable
@@ -32,11 +33,13 @@ class PeerProbe:
 
     Attributes:
         unreachable: ids of the nodes that missed two probes in a row.
+        quality: of the paths to the others.
     """
 
     def __init__(self, gateway_network: Callable[[], GatewayNetwork | None]) -> None:
         self._gateway_network = gateway_network
         self.unreachable: tuple[str, ...] = ()
+        self.quality = PathQuality()
 
     async def run(self) -> None:
         """Probe until cancelled."""
@@ -53,6 +56,8 @@ class PeerProbe:
                 for node in set(found).difference(self.unreachable):
                     _log.warning("node does not answer through VXLAN", node=node)
                 self.unreachable = tuple(found)
+                reachable = [peer for peer, count in misses.items() if count <= 1]
+                await self.quality.measure(reachable, everyone=not number)
 
     async def require_path_to(self, managers: Collection[str]) -> None:
         """Wait until a manager responds over VXLAN, after this node has joined.

@@ -1,19 +1,52 @@
-"""Nodes that are `Ready`, but that others cannot reach: behind NAT, or behind a firewall."""
+"""Nodes that are `Ready`, but that others cannot reach, or only over a bad path."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from shlex import quote
+from typing import NamedTuple
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import on_host
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.wording import listed, sentences
 from manager.view import View, has_mesh
+from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
 
 _NO_API = "Managers cannot connect to its agent at {}, so logs and exec fail there"
+_Paths = dict[NodeID, set[NodeID]]
+
+
+class _Defect(NamedTuple):
+    """A way in which a path that works is bad."""
+
+    name: str
+    peers: Callable[[HostUsage], Sequence[str]]
+    subject: str
+    reason: str
+    advice: str
+
+
+_DEFECTS = (
+    _Defect(
+        "packet-loss",
+        lambda usage: usage.lossy_nodes,
+        "Many packets",
+        "A fifth or more of the probes get no response within a second. Connections between"
+        " their containers, and through published ports, are slow or fail.",
+        "Check its link, and whether other traffic fills it",
+    ),
+    _Defect(
+        "mtu",
+        lambda usage: usage.large_packets_lost,
+        "Large packets",
+        "Small packets arrive, but those of the full MTU do not. Connections between their"
+        " containers, and through published ports, hang at the first large response.",
+        "Set the MTU of its link to that of the path",
+    ),
+)
 
 
 def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
@@ -22,26 +55,53 @@ def unreachable_nodes(view: View, facts: Facts) -> Iterator[Problem]:
         return
     nodes = {n.id: n for n in view.nodes() if n.state is NodeState.READY and not is_lost(n)}
     broken = _broken_paths(nodes, facts)
-    suspects = {node for node in nodes if broken[node] or node in facts.long_silent}
-    while suspects:
+    for node, peers in _blamed(nodes, broken, facts, facts.long_silent):
+        yield _problem(view, node, peers, is_silent=node.id in facts.silent)
+    for defect in _DEFECTS:
+        for node, peers in _blamed(nodes, _paths_with(defect, nodes, facts), facts):
+            yield _bad_path(view, node, peers, defect)
+
+
+def _blamed(
+    nodes: Mapping[NodeID, Node], paths: _Paths, facts: Facts, always: Container[NodeID] = ()
+) -> Iterator[tuple[Node, list[str]]]:
+    """Yield the fewest nodes that are on all these paths, each with its peers' names."""
+    suspects = set(nodes)
+    while suspects := {node for node in suspects if paths[node] or node in always}:
         node = max(
             (nodes[suspect] for suspect in sorted(suspects)),
-            key=lambda n: (
-                n.id in facts.silent,
-                len(broken[n.id]),
-                not n.manager,
-                n.created_at,
-            ),
+            key=lambda n: (n.id in facts.silent, len(paths[n.id]), not n.manager, n.created_at),
         )
-        peers = broken.pop(node.id)
+        suspects.remove(node.id)
+        peers = paths.pop(node.id)
         for peer in peers:
-            broken[peer].discard(node.id)
-        suspects = {s for s in suspects - {node.id} if broken[s] or s in facts.long_silent}
-        names = sorted(nodes[peer].name for peer in peers)
-        yield _problem(view, node, names, is_silent=node.id in facts.silent)
+            paths[peer].discard(node.id)
+        yield node, sorted(nodes[peer].name for peer in peers)
 
 
-def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, set[NodeID]]:
+def _paths_with(defect: _Defect, nodes: Mapping[NodeID, Node], facts: Facts) -> _Paths:
+    """One report is enough, because it rests on several round trips to a running peer."""
+    paths: _Paths = {node: set() for node in nodes}
+    for node in (nodes.keys() & facts.usages.keys()) - facts.silent:
+        for peer in nodes.keys() & set(map(NodeID, defect.peers(facts.usages[node]))):
+            paths[node].add(peer)
+            paths[peer].add(node)
+    return paths
+
+
+def _bad_path(view: View, node: Node, peers: Sequence[str], defect: _Defect) -> Problem:
+    return Problem(
+        id=f"{defect.name}/{node.id}",
+        kind=ProblemKind.NODE_UNREACHABLE,
+        severity=Severity.WARNING,
+        title=f"{defect.subject} are lost between {node.name} and {listed(peers)}",
+        reason=defect.reason,
+        hosts=(node.name,),
+        actions=(Action(label=defect.advice, command=on_host(view, node, "shoal doctor")),),
+    )
+
+
+def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> _Paths:
     """Map each node to the peers that it cannot reach over VXLAN.
 
     Both nodes must report the failure, unless one does not respond: a single report may date
@@ -52,7 +112,7 @@ def _broken_paths(nodes: Mapping[NodeID, Node], facts: Facts) -> dict[NodeID, se
         for node, usage in facts.usages.items()
         if node in nodes and node not in facts.silent
     }
-    broken: dict[NodeID, set[NodeID]] = {node: set() for node in nodes}
+    broken: _Paths = {node: set() for node in nodes}
     for node, peers in reports.items():
         for peer in peers & nodes.keys():
             if node in reports.get(peer, ()) or peer in facts.silent:

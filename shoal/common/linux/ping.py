@@ -19,16 +19,27 @@ def answers(address: str, size: int) -> bool:
     Raises:
         PermissionError: needs root.
     """
-    identifier = os.getpid() & 0xFFFF
-    data = bytes(max(0, size - 20 - _HEADER.size))
     with open_socket() as raw_socket:
-        try:
-            raw_socket.sendto(request(identifier, data), (address, 0))
-        except PermissionError:
-            raise
-        except OSError:  # no route to it, or not for packets of that size
-            return False
-        return _replied(raw_socket, address, identifier)
+        return send(raw_socket, address, size) and _replied(raw_socket, address)
+
+
+def send(raw_socket: socket.socket, address: str, size: int) -> bool:
+    """Send a ping of this size; return False if no route or firewall rule lets it out."""
+    data = bytes(max(0, size - 20 - _HEADER.size))
+    try:
+        raw_socket.sendto(request(os.getpid() & 0xFFFF, data), (address, 0))
+    except OSError:
+        return False
+    return True
+
+
+def is_reply(packet: bytes) -> bool:
+    """Whether an IP packet answers a `send` of this process."""
+    icmp = packet[(packet[0] & 0xF) * 4 :]
+    if len(icmp) < _HEADER.size:
+        return False
+    kind, _, _, identifier, _ = _HEADER.unpack_from(icmp)
+    return (kind, identifier) == (REPLY, os.getpid() & 0xFFFF)
 
 
 def open_socket() -> socket.socket:
@@ -38,15 +49,13 @@ def open_socket() -> socket.socket:
     return raw_socket
 
 
-def _replied(raw_socket: socket.socket, address: str, identifier: int) -> bool:
+def _replied(raw_socket: socket.socket, address: str) -> bool:
     until = monotonic() + SECONDS
     while (left := until - monotonic()) > 0:
         if not select.select([raw_socket], [], [], left)[0]:
             break
         packet, (source, _) = raw_socket.recvfrom(65535)
-        icmp = (packet[0] & 0xF) * 4
-        kind, _, _, found, _ = _HEADER.unpack_from(packet, icmp)
-        if (kind, found, source) == (REPLY, identifier, address):
+        if source == address and is_reply(packet):
             return True
     return False
 

@@ -48,7 +48,8 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
 
     `failing_tasks` are running, but their last health check failed. `audit_entries` and
     `inventory_changes` count since the agent started. `images` also reflects copies from other
-    nodes, which cause no event. `unreachable_nodes` do not respond through VXLAN.
+    nodes, which cause no event. `unreachable_nodes` do not respond through VXLAN. The paths
+    to `lossy_nodes` lose many packets, and those to `large_packets_lost` all of the full MTU.
     """
 
     directory: str = ""
@@ -66,6 +67,8 @@ class HostUsage(SwarmJSON, frozen=True, kw_only=True):
     cpu_percent: int | None = None
     failing_routes: tuple[FailingRoute, ...] = ()
     unreachable_nodes: tuple[str, ...] = ()
+    lossy_nodes: tuple[str, ...] = ()
+    large_packets_lost: tuple[str, ...] = ()
     ignores_memory_limits: bool = False
     failing_log_servers: tuple[FailingLogServer, ...] = ()
     problems: tuple[HostProblem, ...] = ()

@@ -61,3 +61,16 @@ def test_pair_without_a_path_on_a_mesh_is_not_told_to_open_cluster_ports() -> No
     assert "shoal node ls" in problem.reason
     for words in ("7946", "4789", "--advertise-addr"):
         assert words not in problem.reason
+
+
+def test_bad_paths_are_blamed_on_the_node_that_they_share() -> None:
+    usages = {
+        "a": HostUsage(lossy_nodes=("b",)),
+        "c": HostUsage(lossy_nodes=("b", "gone"), large_packets_lost=("d",)),
+    }
+    view = tables(*map(make_node, "abcd"))
+    mtu, loss = diagnose(view, (), Facts(now=at(100), usages=usages))
+    a, b, c, d = (node.name for node in view.nodes())
+    assert (loss.id, loss.hosts) == ("packet-loss/b", (b,))
+    assert loss.title == f"Many packets are lost between {b} and {a} and {c}"
+    assert mtu.title == f"Large packets are lost between {c} and {d}"
