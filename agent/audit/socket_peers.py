@@ -15,6 +15,7 @@ from collections.abc import Callable
 from pathlib import Path
 from weakref import WeakKeyDictionary
 
+from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import CALLER, forwarded_caller
 from shoal.common.linux.process_files import process_file
@@ -24,6 +25,8 @@ from shoal.model.errors import PermissionDenied, Unavailable
 from shoal.model.git.reviews import REVIEW_HEADER, parse_review_header
 
 _CREDENTIALS = struct.Struct("iII")
+_USER_SECONDS = 3.0
+_user_lookups = Lookups[pwd.struct_passwd](4)
 _CONTAINER_ID = re.compile(r"[0-9a-f]{64}")
 _NO_LOGIN = 0xFFFFFFFF
 
@@ -104,9 +107,11 @@ class SocketPeers:
     async def _user(self, uid: int) -> str:
         if uid not in self._users:
             try:
-                # In a thread, because the names may come from a directory server.
-                self._users[uid] = (await asyncio.to_thread(pwd.getpwuid, uid)).pw_name
-            except KeyError:
+                # The names may come from a directory server.
+                async with asyncio.timeout(_USER_SECONDS):
+                    user = await _user_lookups.ask(uid, lambda: pwd.getpwuid(uid))
+                self._users[uid] = user.pw_name
+            except (KeyError, TimeoutError):
                 return f"uid {uid}"
         return self._users[uid]
 

@@ -17,7 +17,7 @@ OpenStorage = Callable[[Destination, Credentials, Clock], AbstractAsyncContextMa
 async def open_guarded(
     view: View, destination: Destination, credentials: Credentials, clock: Clock
 ) -> AsyncIterator[Storage]:
-    async with open_storage(destination, credentials, clock) as storage:
+    async with open_storage(destination, credentials, clock, in_daemon=True) as storage:
         yield _Guarded(storage, partial(check_writable, view, destination))
 
 

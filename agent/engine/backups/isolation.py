@@ -9,6 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.engine.backups.loading_container import is_configuration, is_init_script
+from shoal.common.linux.background_work import KILLED_FIRST
 from shoal.model.container import Mount
 from shoal.model.linux import DEFAULT_CAPABILITIES, capability
 from shoal.model.run_options import DOMAINNAME
@@ -16,7 +17,6 @@ from shoal.model.spec.task import ContainerSpec, Limit, Privileges, ResourceRequ
 from shoal.model.volume_jobs import DumpLoader
 
 _NANO_CPUS = 10**9
-_KILLED_FIRST = 1000
 _KEPT_OPTIONS = ("shm-size", DOMAINNAME)
 _TIME_ZONE = ("/etc/localtime", "/etc/timezone")
 _NOT_STARTED = ("exited with", "is not ready", "is unhealthy")
@@ -42,12 +42,12 @@ class Isolated(Struct, frozen=True):
 
 
 def isolated(
-    loader: DumpLoader, volume: str, host_files: Collection[str], memory: int
+    loader: DumpLoader, volume: str, host_files: Collection[str], memory: int, cgroup: str = ""
 ) -> Isolated:
     """Return the loader without privileges, hooks, host paths and other volumes.
 
-    It gets one processor and `memory` bytes at most. `host_files` are the sources of the binds
-    that are not directories.
+    It gets one processor and `memory` bytes at most, below `cgroup`. `host_files` are the
+    sources of the binds that are not directories.
     """
     task, mounts, missing = loader.task, [], []
     for mount in task.container.mounts:
@@ -64,10 +64,11 @@ def isolated(
         memory_bytes=min(own.memory_bytes or memory, memory),
         pids=own.pids,
     )
+    options = {k: v for k, v in task.run_options.items() if k in _KEPT_OPTIONS}
     task = replace(
         task,
         container=_unprivileged(task.container, mounts),
-        run_options={k: v for k, v in task.run_options.items() if k in _KEPT_OPTIONS},
+        run_options=options | ({"cgroup-parent": cgroup} if cgroup else {}),
         resources=ResourceRequirements(limits=limits, swap_bytes=0),
     )
     return Isolated(replace(loader, task=task), tuple(missing))
@@ -82,5 +83,5 @@ def _unprivileged(container: ContainerSpec, mounts: Iterable[Mount]) -> Containe
         mounts=tuple(mounts),
         privileges=Privileges(no_new_privileges=privileges.no_new_privileges),
         capability_add=tuple(usual),
-        oom_score_adj=_KILLED_FIRST,
+        oom_score_adj=KILLED_FIRST,
     )

@@ -35,6 +35,7 @@ from agent.volumes.backups.databases.detection import (
 )
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.common.error_text import printable
+from shoal.common.linux.background_work import background_cgroup
 from shoal.model.errors import (
     ClusterError,
     Conflict,
@@ -140,8 +141,9 @@ class RestoreTest:
     async def _isolated(self, loader: DumpLoader) -> DumpLoader:
         if (memory := await asyncio.to_thread(_available_memory) // 2) < _LEAST_MEMORY:
             raise ResourceExhausted("the node has too little free memory for a second server")
-        host_files = await asyncio.to_thread(host_files_of, loader)
-        self._started = isolated(loader, self._job.restore.volume, host_files, memory)
+        host_files = await host_files_of(loader)
+        volume, cgroup = self._job.restore.volume, await background_cgroup()
+        self._started = isolated(loader, volume, host_files, memory, cgroup)
         return self._started.loader
 
     def _server_of(self, kind: DumpFormat) -> DumpLoader | None:

@@ -29,10 +29,12 @@ from agent.engine.task_seeds import TaskSeeds
 from agent.engine.task_to_container import with_own_sockets
 from agent.images.store import ImageStore
 from agent.logs.query import LogQuery
+from agent.task_delays import mount_deadline
 from agent.volumes import archives
 from agent.volumes.backups.databases.database import Database, Launch
 from agent.volumes.backups.databases.detection import DATABASES
 from agent.volumes.records import Volume
+from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import Assignments
@@ -46,12 +48,21 @@ SERVER_WAIT_SECONDS = 600
 _STOP_SECONDS = 120
 _EXIT_SECONDS = 1
 _LOG_LINES = 20
+_host_paths = Lookups[bool](16)
 
 
-def host_files_of(loader: DumpLoader) -> set[str]:
-    """Return the sources of the service's binds that are not directories. Blocking."""
-    mounts = loader.task.container.mounts
-    return {m.source for m in mounts if m.type == "bind" and not os.path.isdir(m.source)}
+async def host_files_of(loader: DumpLoader) -> set[str]:
+    """Return the sources of the service's binds that are not directories.
+
+    Raises:
+        Unavailable: one of them is on a share that does not respond.
+    """
+    files = set()
+    for path in (m.source for m in loader.task.container.mounts if m.type == "bind"):
+        async with mount_deadline([path]):
+            if not await _host_paths.ask(path, partial(os.path.isdir, path)):
+                files.add(path)
+    return files
 
 
 class TemporaryService:
@@ -113,7 +124,7 @@ class TemporaryService:
 
     async def _start(self, volume: str, staged: Volume) -> Container:
         self._report(f"starting a temporary {self._loader.service}")
-        host_files = await asyncio.to_thread(host_files_of, self._loader)
+        host_files = await host_files_of(self._loader)
         request = loading_request(self._loader, volume, staged.name, host_files)
         await self._images.fetch(request)
         seeds = self._seeds(request, staged)

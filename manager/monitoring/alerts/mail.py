@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import os
+import socket
 import ssl
 from datetime import datetime
 from email.message import EmailMessage
@@ -12,12 +13,15 @@ import aiosmtplib
 from yarl import URL
 
 from manager.monitoring.alerts.messages import Message, PartlyDelivered
+from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.error_text import printable
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.model.api.alerts import ChannelSpec
 from shoal.model.errors import Unavailable
 
 _MAX_BYTES = 32 << 10
+_NAME_SECONDS = 3.0
+_own_names = Lookups[str](1)
 
 
 async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
@@ -28,6 +32,7 @@ async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
     client = aiosmtplib.SMTP(
         hostname=url.raw_host,
         port=url.explicit_port or (465 if is_tls else 587 if spec.user else 25),
+        local_hostname=await _own_name(),
         username=spec.user or None,
         password=spec.secret or None,
         use_tls=is_tls,
@@ -49,6 +54,15 @@ async def send_mail(spec: ChannelSpec, message: Message, now: datetime) -> None:
         client.close()
     if refused:
         raise PartlyDelivered(f"mail server {url.host} refuses {', '.join(refused)}")
+
+
+async def _own_name() -> str:
+    """Return the name for EHLO. The library would ask DNS in the shared thread pool."""
+    try:
+        async with asyncio.timeout(_NAME_SECONDS):
+            return await _own_names.ask("", socket.getfqdn)
+    except TimeoutError:
+        return socket.gethostname()
 
 
 def _reason(error: Exception) -> str:

@@ -1,108 +1,109 @@
 """Backup files in a directory; only their owner can read them."""
 
 import asyncio
-import os
-import stat
+import itertools
 import sys
-from collections.abc import AsyncGenerator, AsyncIterable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
+from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, Protocol
 
-from shoal.common.aio.uninterrupted import open_in_thread
-from shoal.common.linux.synced_files import sync_directory
+from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.backup.directory_program import DirectoryFiles
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import FailedPrecondition
 
 PARTIAL = ".partial"
 """The suffix of a file that is being written."""
 _CHUNK_BYTES = 1 << 20
+_SLOWEST_BYTES_PER_SECOND = 100_000
+"""A share may upload a whole file only when it is flushed."""
+_CLOSE_SECONDS = 2.0
+
+
+class Calls(Protocol):
+    """Runs the methods of one `DirectoryFiles` outside of the event loop."""
+
+    async def call(self, method: str, *arguments: object, extra_seconds: float = 0) -> Any:
+        """`extra_seconds` is added to the time limit, if there is one."""
+        ...
+
+
+class _InThreads:
+    """Implements `Calls` without a time limit, for commands: they can also read a pipe."""
+
+    def __init__(self) -> None:
+        self._files = DirectoryFiles()
+
+    async def call(self, method: str, *arguments: object, extra_seconds: float = 0) -> Any:
+        del extra_seconds
+        work = partial(getattr(self._files, method), *arguments)
+        return await uninterrupted(run_in_dedicated_thread(work))
 
 
 class Directory:
     """Implements `Storage`. The directory is created with the first file."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, calls: Calls | None = None) -> None:
         self._path = path
+        self._call = (calls or _InThreads()).call
+        self._handles = itertools.count()
 
     async def write(self, name: str, content: AsyncIterable[bytes]) -> None:
-        path = self._path / name
-        partial = path.parent / f".{new_hex_id()[:12]}{PARTIAL}"
-        with _errors("write", path):
-            try:
-                with await open_in_thread(lambda: _create(partial, path)) as file:
-                    async for chunk in content:
-                        await asyncio.to_thread(file.write, chunk)
-                    await asyncio.to_thread(_finish, file, partial, path)
-            finally:
-                await asyncio.to_thread(partial.unlink, missing_ok=True)
+        path, size = self._path / name, 0
+        unfinished = path.parent / f".{new_hex_id()[:12]}{PARTIAL}"
+        async with self._file("write", path) as file:
+            if not await self._call("create", file, str(unfinished), str(path)):
+                raise FailedPrecondition(
+                    f"{path} is a directory, link or device: name a regular file"
+                )
+            async for chunk in content:
+                await self._call("write", file, chunk)
+                size += len(chunk)
+            seconds = size / _SLOWEST_BYTES_PER_SECOND
+            await self._call("finish", file, str(path), extra_seconds=seconds)
 
     async def read(
         self, name: str, offset: int = 0, length: int | None = None
     ) -> AsyncGenerator[bytes, None]:
         path, left = self._path / name, sys.maxsize if length is None else length
-        with _errors("read", path), await open_in_thread(lambda: path.open("rb")) as file:
-            if offset:  # a pipe cannot seek
-                file.seek(offset)
-            while chunk := await asyncio.to_thread(file.read, min(left, _CHUNK_BYTES)):
+        async with self._file("read", path) as file:
+            await self._call("open", file, str(path), offset)
+            while left and (chunk := await self._call("read", file, min(left, _CHUNK_BYTES))):
                 left -= len(chunk)
                 yield chunk
 
     async def sizes(self, prefix: str) -> dict[str, int]:
         with _errors("list", self._path / prefix):
-            return await asyncio.to_thread(lambda: dict(_sizes(self._path, prefix.rstrip("/"))))
+            return dict(await self._call("sizes", str(self._path), prefix.rstrip("/")))
 
     async def folders(self, folder: str) -> list[str]:
         with _errors("list", self._path / folder):
-            return await asyncio.to_thread(_folders, self._path / folder)
+            return list(await self._call("folders", str(self._path / folder)))
 
     async def names(self, prefix: str) -> list[str]:
         with _errors("list", self._path):
-            found = await asyncio.to_thread(os.listdir, self._path)
+            found = await self._call("names", str(self._path))
         return [name for name in found if name.startswith(prefix)]
 
     async def delete(self, name: str) -> None:
         with _errors("delete", self._path / name):
-            await asyncio.to_thread((self._path / name).unlink, missing_ok=True)
+            await self._call("delete", str(self._path / name))
 
-
-def _create(partial: Path, path: Path) -> BinaryIO:
-    if path.is_symlink() or (path.exists() and not path.is_file()):
-        raise FailedPrecondition(f"{path} is a directory, link or device: name a regular file")
-    _make_directory(partial.parent)
-    return os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")
-
-
-def _make_directory(path: Path) -> None:
-    """Create a directory and its parents, so that they survive a power cut."""
-    if not path.exists():
-        _make_directory(path.parent)
-        path.mkdir(mode=0o700, exist_ok=True)
-        sync_directory(path.parent)
-
-
-def _sizes(root: Path, name: str) -> Iterator[tuple[str, int]]:
-    with suppress(FileNotFoundError):
-        status = (root / name).stat()
-        if not stat.S_ISDIR(status.st_mode):
-            yield name, status.st_size
-            return
-        for entry in (root / name).iterdir():
-            yield from _sizes(root, f"{name}/{entry.name}")
-
-
-def _folders(path: Path) -> list[str]:
-    try:
-        return [entry.name for entry in path.iterdir() if entry.is_dir()]
-    except FileNotFoundError:
-        return []
-
-
-def _finish(file: BinaryIO, partial: Path, path: Path) -> None:
-    file.flush()
-    os.fsync(file.fileno())
-    partial.replace(path)
-    sync_directory(path.parent)
+    @asynccontextmanager
+    async def _file(self, verb: str, path: Path) -> AsyncIterator[int]:
+        """Yield the number for a file, and close that file afterwards."""
+        handle = next(self._handles)
+        with _errors(verb, path):
+            try:
+                yield handle
+            finally:
+                # The file is complete, or the block has its own error. A late call goes on.
+                with suppress(OSError):
+                    async with asyncio.timeout(_CLOSE_SECONDS):
+                        await self._call("close", handle)
 
 
 @contextmanager

@@ -1,12 +1,13 @@
 """Storage backends for backup files: a directory, or a prefix in an S3 bucket."""
 
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Protocol
 
 from shoal.common.backup import s3
 from shoal.common.backup.directory import Directory
+from shoal.common.backup.directory_process import directory_process
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import http_session
 from shoal.model.backup import Credentials, Destination
@@ -49,10 +50,17 @@ async def open_storage(
     credentials: Credentials,
     clock: Clock,
     expected_bytes: int | None = 0,
+    *,
+    in_daemon: bool = False,
 ) -> AsyncIterator[Storage]:
-    """Open a backend. `expected_bytes` is an upper estimate of file size, or None."""
+    """Open a backend. `expected_bytes` is an upper estimate of file size, or None.
+
+    `in_daemon`: a child process accesses a directory, with a time limit for each call.
+    """
     if not s3.is_url(destination.location):
-        yield Directory(Path(destination.location))
+        path = Path(destination.location)
+        async with directory_process(path) if in_daemon else nullcontext() as process:
+            yield Directory(path, process)
         return
     s3.check_settings(destination, credentials)
     async with http_session(s3.TIMEOUT, extra_roots=destination.ca) as session:
