@@ -11,6 +11,7 @@ from typing import Any
 from scripts.benchmarks import (
     api,
     backups,
+    beside_build,
     binds,
     build,
     dashboard,
@@ -87,6 +88,7 @@ def main() -> int:
         ("start", _add_start_flags),
         ("image", _add_image_flags),
         ("hosts", _add_hosts_flags),
+        ("beside-build", _add_beside_build_flags),
         ("binds", _add_binds_flags),
         ("layers", _add_layers_flags),
         ("backups", _add_backups_flags),
@@ -151,6 +153,11 @@ def _add_floating_ip_flags(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--loss-seconds", type=partial(_number_in, range(1, 86_401)), default=600
     )
+
+
+def _add_beside_build_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = beside_build.__doc__
+    parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
 
 
 def _add_git_flags(parser: argparse.ArgumentParser) -> None:
@@ -292,6 +299,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     "deploy": lambda arguments: deploy.deploy(
         arguments.files, arguments.rounds, arguments.commit
     ),
+    "beside-build": lambda arguments: beside_build.beside_build(arguments.rounds),
     "git": lambda arguments: git.git(arguments.rounds, arguments.branches),
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "release": lambda arguments: release.release(
