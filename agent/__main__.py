@@ -44,6 +44,7 @@ from agent.config import AgentConfig
 from agent.disk.damage_review import review_damaged_files
 from agent.disk.state_files import StateFiles
 from agent.engine.backups.leftovers import remove_leftovers
+from agent.engine.container_shares import watch_container_shares
 from agent.engine.engine import Engine, EngineSettings
 from agent.engine.grace_periods import grace_at_shutdown
 from agent.floating_ip.controller import await_handover
@@ -89,6 +90,7 @@ from shoal.common.host.supervisor_messages import (
     MACHINE_SHUTDOWN_SIGNAL,
     STOP_CONTAINERS_SECONDS,
 )
+from shoal.common.linux.background_work import ranking_work_below
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.model.errors import ClusterError
 
@@ -108,10 +110,11 @@ def main(config: HostConfig, control_fd: int) -> None:
     """
     logging.set_up_logging("agent")
     startup = StartupMemory()
-    with asyncio.Runner() as runner:
+    configured = _configured(config)
+    with asyncio.Runner() as runner, ranking_work_below(configured.cgroup_parent):
         resolve_names_in_dedicated_threads(runner.get_loop())
         runner.get_loop().call_later(STARTUP_SECONDS, startup.release)
-        runner.run(_run(_configured(config), control_fd))
+        runner.run(_run(configured, control_fd))
 
 
 def _configured(host: HostConfig) -> AgentConfig:
@@ -194,6 +197,7 @@ async def _serve(
         "membership": membership.run(),
         "replicated volumes": replication.run(),
         "state files": files.run(),
+        "shares": watch_container_shares(engine),
         "damaged files": review_damaged_files(files.damaged),
         **_networking(network, discovery, endpoints, engine),
         "API for managers": ManagersApi(membership, server).run(),

@@ -72,7 +72,7 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def cgroup_parent(self) -> str:
-        return f"/shoal/{self.host.instance}"
+        return self.host.cgroup_parent
 
     @property
     def link_prefix(self) -> str:

@@ -21,6 +21,7 @@ from agent.runtime.oci.bundle import oci_config
 from agent.runtime.oci.request import ContainerRequest, ResolvedMount, User
 from agent.runtime.oci.seccomp import compile_profile, default_profile
 from shoal.common.git.program import NOBODY
+from shoal.common.linux.background_work import KILLED_FIRST
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.common.outbound.proxies import bypasses_proxy, proxy_variable
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK
@@ -50,7 +51,7 @@ _HOST_CONFIG = HostConfig(
     memory=limits.MEMORY_BYTES,
     memory_swap=limits.MEMORY_BYTES,
     pids_limit=limits.PROCESSES,
-    oom_score_adj=1000,  # a small host loses the job, not its store or its apps
+    oom_score_adj=KILLED_FIRST,
     tmpfs={
         _SCRATCH: f"size={limits.SCRATCH_BYTES},nr_inodes={limits.SCRATCH_FILES},mode=1777",
         "/tmp": "size=16m,mode=1777",  # noqa: S108 - the container's own

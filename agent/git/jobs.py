@@ -11,6 +11,7 @@ from agent.git.leftovers import JobPlace
 from agent.git.output import JobOutput
 from agent.runtime.runtime import Exit
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.background_work import background_cgroup
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument
 from shoal.model.git import limits
@@ -49,6 +50,7 @@ async def run_git_job(engine: Engine, job: GitJob, output: JobOutput) -> GitResu
 async def _run(place: JobPlace, job: GitJob, output: JobOutput) -> Exit:
     runtime, server = place.engine.runtime, parse_address(job.remote.url).server
     spec = await uninterrupted(asyncio.to_thread(prepare_container, place, server))
+    await background_cgroup()  # the parent of `place.cgroup`
     await uninterrupted(runtime.create(place.bundle(spec)))
     attachment = await runtime.attach(place.id)
     await runtime.start(place.id)

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from agent.disk.tree_removal import remove_tree
 from agent.engine.engine import Engine
 from agent.runtime.runtime import Bundle
+from shoal.common.linux.background_work import Rank
 
 
 class JobPlace(NamedTuple):
@@ -22,7 +23,7 @@ class JobPlace(NamedTuple):
 
     @property
     def cgroup(self) -> str:
-        return f"{self.engine.host_features.cgroup_parent}/git/{self.id}"
+        return f"{self.engine.host_features.cgroup_parent}/{Rank.BACKGROUND}/git-{self.id}"
 
     def bundle(self, spec: Mapping[str, Any]) -> Bundle:
         return Bundle(

@@ -119,6 +119,7 @@ class Stats(msgspec.Struct, frozen=True, kw_only=True):
     memory_max_usage: int = 0
     memory_limit: int = 0
     memory_failures: int = 0
+    oom_kills: int = 0
     memory_stat: Mapping[str, int] = {}
     pids: int = 0
     pids_limit: int = 0

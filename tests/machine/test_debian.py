@@ -53,6 +53,7 @@ _CHOSEN = {
     "tests/integration/network/test_ports.py": "sctp_port_is_reachable_on_host_loopback",
     "tests/contract/test_runtime.py": f"crun and ({_CRUN})",
     "tests/unit/shoal/model/test_key_folding.py": "annotated_fields",
+    "tests/integration/test_ranked_programs.py": "program",
     "tests/contract/test_seccomp.py": "crun and seccomp",
     "tests/integration/replication/test_launcher.py": "protected_against_low_memory",
     "tests/integration/runtime/test_adoption.py": f"crun and ({_ADOPTED})",
@@ -168,6 +169,19 @@ def test_a_service_runs_within_its_limits_on_cgroup_v2(machine: Machine) -> None
         " && cat cpu.max memory.max memory.swap.max pids.max"
     )
     assert held.splitlines() == ["50000 100000", "67108864", "67108864", "50"]
+
+
+def test_daemons_rank_above_services_and_builds_below(machine: Machine) -> None:
+    root = "/sys/fs/cgroup"
+    daemons = machine.run("cut -d: -f3 /proc/$(systemctl show --value -p MainPID shoal)/cgroup")
+    assert daemons == "/shoal.service"
+    assert machine.run(f"cat {root}{daemons}/cpu.weight {root}/shoal/cpu.weight") == "200\n100"
+    dockerfile = r"FROM busybox\nRUN echo score $(busybox cat /proc/self/oom_score_adj)\n"
+    assert "score 1000" in machine.run(
+        f"printf '{dockerfile}' | DOCKER_BUILDKIT=0 docker build -"
+    )
+    weights = f"cd {root}/shoal/*/background && cat cpu.weight ../docker/cpu.weight io.weight"
+    assert machine.run(weights).splitlines() == ["10", "100", "default 10"]
 
 
 def test_container_resource_limits_are_applied_and_enforced(machine: Machine) -> None:

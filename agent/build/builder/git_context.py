@@ -19,8 +19,9 @@ from agent.disk.tree_removal import remove_tree, temporary_directory
 from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.git.program import FETCH, run_git
+from shoal.common.linux.background_work import OUT_OF_MEMORY, Rank, ranked_program
 from shoal.common.outbound.masked_urls import mask_passwords
-from shoal.model.errors import InvalidArgument, Unimplemented
+from shoal.model.errors import InvalidArgument, ResourceExhausted, Unimplemented
 from shoal.model.formats.numbers import parse_bool
 
 _TIMEOUT_SECONDS = 600.0
@@ -190,8 +191,16 @@ async def _git(
     directory: Path, environment: Mapping[str, str], launcher: Sequence[str], *words: str
 ) -> str:
     try:
-        async with asyncio.timeout(_TIMEOUT_SECONDS):
-            return await run_git(directory, environment, *words, launcher=launcher)
+        async with asyncio.timeout(_TIMEOUT_SECONDS), ranked_program(Rank.BACKGROUND) as ranked:
+            try:
+                launcher = (*ranked.launcher, *launcher)
+                return await run_git(directory, environment, *words, launcher=launcher)
+            except InvalidArgument as error:
+                if ranked.ran_out_of_memory():
+                    raise ResourceExhausted(
+                        f"git {words[0]} failed: {OUT_OF_MEMORY}"
+                    ) from error
+                raise
     except TimeoutError as error:
         reason = f"the repository did not respond within {_TIMEOUT_SECONDS:.0f} s"
         raise InvalidArgument(reason) from error

@@ -16,6 +16,7 @@ from agent.engine.engine import Engine
 from agent.engine.files.copy import LayerTimes
 from agent.runtime.runtime import STDERR, STDOUT, Attachment
 from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.linux.background_work import KILLED_FIRST, OUT_OF_MEMORY, background_cgroup
 from shoal.common.random_values import new_hex_id
 from shoal.model.container import (
     ContainerConfig,
@@ -25,6 +26,7 @@ from shoal.model.container import (
     LogConfig,
 )
 from shoal.model.errors import ClusterError, NotFound
+from shoal.model.formats.units import format_size
 
 CONTAINER_IDS = "containers"
 _SHORT_ID_LENGTH = 12
@@ -51,7 +53,9 @@ class BuildContainers:
         self, engine: Engine, request: BuildRequest, output: BuildOutput, id_directory: Path
     ) -> None:
         self._engine = engine
-        self._host_config = replace(request.host_config, log_config=LogConfig(type="none"))
+        self._host_config = replace(
+            request.host_config, log_config=LogConfig(type="none"), oom_score_adj=KILLED_FIRST
+        )
         self._keep_all = not (request.remove or request.always_remove)
         self._is_buildkit = request.is_buildkit
         self._output = output
@@ -86,6 +90,7 @@ class BuildContainers:
         )
         host_config = replace(
             self._host_config,
+            cgroup_parent=self._host_config.cgroup_parent or await background_cgroup(),
             mounts=mounts.mounts,
             network_mode=network or self._host_config.network_mode,
         )
@@ -106,8 +111,22 @@ class BuildContainers:
                 reason = f'process "{command_line}" did not complete successfully: exit code:'
             else:
                 reason = f"The command '{command_line}' returned a non-zero code:"
-            raise CommandFailed(f"{reason} {code}", code)
+            raise CommandFailed(f"{reason} {code}{self._lack_of_memory(container)}", code)
         return container
+
+    def _lack_of_memory(self, container: Container) -> str:
+        """Return the rest of the error, if the kernel has killed a process of a command."""
+        if not container.state.oom_killed:
+            return ""
+        if limit := self._host_config.memory:
+            return (
+                f": it ran out of memory. The build may use {format_size(limit)}, if the node"
+                " has that much free: raise --memory, or run fewer jobs in parallel"
+            )
+        return (
+            f": {OUT_OF_MEMORY}. Run fewer jobs in parallel, add memory or swap, or build the"
+            " image elsewhere"
+        )
 
     async def create_unstarted(self, image: str, config: ContainerConfig, command: str) -> None:
         """With `--rm=false`, create an unstarted container for a non-RUN step."""

@@ -1,8 +1,8 @@
 """Backs up one volume of this node: as a database's dump, or its files or their snapshot."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import AsyncExitStack, aclosing, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from agent.engine.backups import dump_choice
 from agent.engine.backups.dump_choice import Dump, VolumeUser
 from agent.engine.backups.guards import check_room, guarded
-from agent.engine.backups.scripts import USERS_COMMAND, Script, launch_of
+from agent.engine.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
 from agent.engine.backups.served_directories import databases_in, served_directories
 from agent.engine.backups.sqlite_mounts import file_mounts
 from agent.engine.container import Container
@@ -29,8 +29,9 @@ from agent.volumes.backups.databases.own_files import OWN_FILES
 from agent.volumes.backups.snapshots import Summary
 from agent.volumes.backups.sqlite_copies import copy_databases
 from shoal.common.backup.restic import Restic
+from shoal.common.linux.background_work import DIE_FIRST
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import Conflict, NotFound
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.volume_jobs import BackedUp, BackupJob
 from shoal.model.volumes.snapshot_content import OTHER_FILES, PART, DumpFormat, SnapshotContent
 
@@ -137,13 +138,37 @@ class VolumeBackup:
             env = {"SHOAL_DATA": dump.directory, "SHOAL_WAIT": str(_SERVER_WAIT_SECONDS)}
             env |= database.script_env(launch_of(container))
         title = f"the dump of service {dump.source.service}"
-        script = Script(self._engine.execs, container, title, text, env)
-        async with aclosing(script.read(settings.silent_seconds)) as output:
+        script = Script(self._engine.execs, container, title, DIE_FIRST + text, env)
+        async with (
+            self._naming_oom_kills(container),
+            aclosing(script.read(settings.silent_seconds)) as output,
+        ):
             name, tags = dump.format.file_name, self._tags(content)
-            saved = await snapshots.save_dump(self._restic, name, output, tags)
+            # The dump holds locks in the database until restic has read it.
+            saved = await snapshots.save_dump(self._restic.urgent(), name, output, tags)
         self._warnings += script.warnings
         self._doubts += script.doubts
         return saved
+
+    @asynccontextmanager
+    async def _naming_oom_kills(self, container: Container) -> AsyncIterator[None]:
+        """Add the cause to a script's error, if the kernel has killed in its container."""
+        before = await self._oom_kills(container)
+        try:
+            yield
+        except ScriptFailed as error:
+            if await self._oom_kills(container) <= before:
+                raise
+            raise FailedPrecondition(
+                f"{error} (the container or its node ran out of memory, and the kernel kills a"
+                " dump first: raise the service's memory limit, or free memory on the node)"
+            ) from error
+
+    async def _oom_kills(self, container: Container) -> int:
+        try:
+            return (await self._engine.runtime.stats(container.id)).oom_kills
+        except (Conflict, NotFound):  # it has exited, which has its own problem
+            return 0
 
     async def _save_files(
         self, users: Sequence[VolumeUser], content: SnapshotContent

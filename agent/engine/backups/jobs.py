@@ -36,7 +36,7 @@ from shoal.model.volume_jobs import (
     Staged,
     Tested,
 )
-from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, FILES_DIRECTORY
 
 Report = Callable[[str], None]
 _SNAPSHOT_ID = re.compile("[0-9a-f]{8,64}")
@@ -62,7 +62,9 @@ class VolumeJobs:
 
     async def back_up(self, job: BackupJob, report: Report) -> BackedUp:
         async with self._tunnels.restic(job.access) as restic:
-            return await VolumeBackup(self._engine, restic, job, report).run()
+            keeps_services_stopped = job.tags.get("reason") == BEFORE_RESTORE
+            ranked = restic.urgent() if keeps_services_stopped else restic
+            return await VolumeBackup(self._engine, ranked, job, report).run()
 
     @asynccontextmanager
     async def stage(self, job: RestoreJob, report: Report) -> AsyncIterator[Staged]:
@@ -75,7 +77,7 @@ class VolumeJobs:
                 ),
                 self._tunnels.restic(job.access) as restic,
             ):
-                warnings = await self._restore(job, restic, directory, report)
+                warnings = await self._restore(job, restic.urgent(), directory, report)
             await asyncio.to_thread(sync_file_system, directory)
             if self._engine.volumes.is_replicated(job.volume):
                 report("copying the files to both nodes")

@@ -14,6 +14,7 @@ from agent.volumes.backups.databases.own_files import REDIS_FILES
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.backup.restic import Restic, literal_pattern
 from shoal.common.error_text import printable
+from shoal.common.linux.background_work import OUT_OF_MEMORY, Rank, ranked_program
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.wording import counted
 
@@ -119,8 +120,15 @@ async def restore_sample(restic: Restic, snapshot: str, sample: Sample, director
 async def check_files(files: Path, at_least: int = 0) -> str:
     """Check the SQLite databases among restored files; return what was checked."""
     command = (*isolated_python(_PROGRAM), str(files))
-    async with child_process(*command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE) as process:
+    async with (
+        ranked_program(Rank.BACKGROUND) as ranked,
+        child_process(
+            *ranked.launcher, *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+        ) as process,
+    ):
         output, errors = await process.communicate()
+        if process.returncode and ranked.ran_out_of_memory():
+            raise Unavailable(f"the check of the restored files failed: {OUT_OF_MEMORY}")
     if process.returncode:
         reason = printable(errors.decode(errors="replace"))
         raise Unavailable(reason or "the check of the restored files was killed")

@@ -13,6 +13,7 @@ import msgspec
 from shoal.common.aio.child_processes import child_process, isolated_python
 from shoal.common.backup.restic import literal_pattern
 from shoal.common.error_text import printable
+from shoal.common.linux.background_work import OUT_OF_MEMORY, Rank, ranked_program
 from shoal.model.errors import FailedPrecondition
 
 _PROGRAM = Path(__file__).with_name("sqlite_program.py")
@@ -43,8 +44,15 @@ async def copy_databases(
         str(directory),
         json.dumps(mounts or {}),
     )
-    async with child_process(*command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE) as process:
+    async with (
+        ranked_program(Rank.URGENT) as ranked,  # it holds the databases' read locks
+        child_process(
+            *ranked.launcher, *command, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
+        ) as process,
+    ):
         skipped, errors = await process.communicate()
+        if process.returncode and ranked.ran_out_of_memory():
+            raise FailedPrecondition(f"the copy of a SQLite database failed: {OUT_OF_MEMORY}")
     if process.returncode:
         reason = printable(errors.decode(errors="replace"))
         raise FailedPrecondition(reason or "the copy of a SQLite database was killed")

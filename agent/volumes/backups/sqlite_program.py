@@ -37,7 +37,6 @@ _OWN_FAULTS = (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_NOMEM)
 
 def main(volume: str, copies: str, mounts: str) -> None:
     libc.die_with_parent()
-    os.nice(10)
     libc.unshare(libc.CLONE_NEWNS)
     libc.mount(None, "/", libc.MS_REC | libc.MS_PRIVATE)
     libc.mount(volume, volume, libc.MS_BIND)

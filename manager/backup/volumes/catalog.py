@@ -12,8 +12,7 @@ from msgspec import Struct
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import AppBackup, SavedVolume
-
-BEFORE_RESTORE = "before restore"
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
 
 
 class Saved(Struct, frozen=True, kw_only=True):

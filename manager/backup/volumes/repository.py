@@ -180,7 +180,7 @@ class Repository:
     ) -> None:
         """Save a stream as a snapshot of one file. If the stream fails, there is none."""
         await self._remove_stale_locks()
-        async with self._restic() as restic:
+        async with self._restic(in_background=True) as restic:
             await restic.run(
                 *("backup", "--quiet", "--host", "shoal", "--stdin", "--stdin-filename", name),
                 *tag_arguments(tags),
@@ -225,7 +225,7 @@ class Repository:
             await self._files.delete_unfinished()
 
     async def _prune(self, *flags: str) -> None:
-        async with self._restic() as restic:
+        async with self._restic(in_background=True) as restic:
             await restic.run("prune", "--quiet", *flags)
 
     async def verify(self, turn: int) -> None:
@@ -233,7 +233,7 @@ class Repository:
         await self._remove_stale_locks()
         part = f"{turn % VERIFICATION_PARTS + 1}/{VERIFICATION_PARTS}"
         try:
-            async with self._restic() as restic:
+            async with self._restic(in_background=True) as restic:
                 await restic.run("check", "--quiet", f"--read-data-subset={part}")
         except ResticError as error:
             if error.status < 0:  # killed, which says nothing about the data
@@ -252,12 +252,13 @@ class Repository:
 
     @asynccontextmanager
     async def _restic(
-        self, permission: Permission = Permission.MAINTAIN
+        self, permission: Permission = Permission.MAINTAIN, *, in_background: bool = False
     ) -> AsyncIterator[Restic]:
-        """Yield restic on this manager, with the passphrase."""
+        """Yield restic on this manager, with the passphrase. It is urgent by default."""
         try:
             async with self._serving(permission) as (server, port, _):
-                yield Restic(loopback_url(port, server.token), self._passphrase, self._state)
+                restic = Restic(loopback_url(port, server.token), self._passphrase, self._state)
+                yield restic if in_background else restic.urgent()
         except ResticError as error:
             if "wrong password or no key found" in error.output:
                 raise WrongPassphrase(

@@ -10,10 +10,10 @@ from datetime import UTC, datetime, timedelta
 from heapq import nlargest
 from itertools import pairwise
 
-from manager.backup.volumes.catalog import BEFORE_RESTORE
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention
 from shoal.model.backup import MANUAL
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
 
 HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")
 """Snapshots that agree in these tags form one history, which is thinned by itself."""

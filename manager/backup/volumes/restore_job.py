@@ -14,7 +14,7 @@ from itertools import chain
 from msgspec.structs import replace
 
 from manager.backup.volume_moves import places_of
-from manager.backup.volumes.catalog import BEFORE_RESTORE, run_id, snapshot_tags
+from manager.backup.volumes.catalog import run_id, snapshot_tags
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
@@ -42,7 +42,7 @@ from shoal.model.ids import NodeID
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
-from shoal.model.volumes.snapshot_content import SnapshotContent
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, SnapshotContent
 
 DEPLOY_WAIT = timedelta(hours=24)
 _START_WAIT = timedelta(minutes=2)

@@ -1,10 +1,11 @@
 """Runs restic (0.14 or later) on one repository that a manager serves.
 
-restic gets a clean environment and a low priority, and ends with its parent. Its passwords are
-in the environment, never in arguments.
+restic gets a clean environment and a rank (`background_work`), and ends with its parent. Its
+passwords are in the environment, never in arguments.
 """
 
 import asyncio
+import copy
 import os
 import re
 import shutil
@@ -20,9 +21,15 @@ import msgspec
 from shoal.common.aio.child_processes import child_process
 from shoal.common.backup.restic_cache import prepare_cache, trim_cache
 from shoal.common.error_text import printable
+from shoal.common.linux.background_work import (
+    OUT_OF_MEMORY,
+    Rank,
+    RankedProgram,
+    ranked_program,
+)
 from shoal.model.errors import FailedPrecondition, first_of
 
-_LAUNCHER = ("setpriv", "--pdeathsig", "KILL", "nice", "-n", "10", "ionice", "-t", "-n", "7")
+_LAUNCHER = ("setpriv", "--pdeathsig", "KILL")
 _TUNING = {"GOMAXPROCS": "2", "GOGC": "50", "TZ": "UTC", "RESTIC_PROGRESS_FPS": "0.02"}
 """restic's buffers grow with the number of processors that it uses."""
 _CONNECTIONS = 3
@@ -39,10 +46,14 @@ _LOCKED = (
 class ResticError(FailedPrecondition):
     """restic exited with `status`; `output` is the end of its standard error."""
 
-    def __init__(self, command: str, status: int, output: str) -> None:
+    def __init__(
+        self, command: str, status: int, output: str, *, out_of_memory: bool = False
+    ) -> None:
         self.is_locked = "repository is already locked" in output
         ended = f"was killed by signal {-status}" if status < 0 else "failed"
         reason = _LOCKED if self.is_locked else _reason(output)
+        if out_of_memory:
+            ended, reason = "failed", f"{OUT_OF_MEMORY}. Free or add memory there"
         super().__init__(": ".join(filter(None, (f"restic {command} {ended}", reason))))
         self.status = status
         self.output = output
@@ -88,6 +99,13 @@ class Restic:
         self._key = key
         self._state = state
         self._flags = ("-o", f"rest.connections={_CONNECTIONS}", *(["--no-lock"] * read_only))
+        self._rank = Rank.BACKGROUND
+
+    def urgent(self) -> "Restic":
+        """Return restic with the rank of a service, for work that keeps one waiting."""
+        other = copy.copy(self)
+        other._rank = Rank.URGENT
+        return other
 
     async def run(
         self,
@@ -118,8 +136,16 @@ class Restic:
         environment |= {"PATH": os.environ.get("PATH", os.defpath), **directories, **_TUNING}
         try:
             async with (
+                ranked_program(self._rank) as ranked,
                 child_process(
-                    *(*_LAUNCHER, *wrapper, program, *self._flags, *arguments),
+                    *(
+                        *_LAUNCHER,
+                        *ranked.launcher,
+                        *wrapper,
+                        program,
+                        *self._flags,
+                        *arguments,
+                    ),
                     kill_seconds=_KILL_SECONDS,
                     stdin=DEVNULL if stdin is None else PIPE,
                     stdout=PIPE,
@@ -131,7 +157,7 @@ class Restic:
             ):
                 errors = group.create_task(_tail(process), name="restic errors")
                 feeding = group.create_task(_feed(process, stdin), name="restic input")
-                yield _checked_output(process, arguments[0], errors)
+                yield _checked_output(process, ranked, arguments[0], errors)
                 feeding.cancel()
                 errors.cancel()
         except ExceptionGroup as errors_of_tasks:
@@ -199,13 +225,16 @@ async def _tail(process: asyncio.subprocess.Process) -> str:
 
 
 async def _checked_output(
-    process: asyncio.subprocess.Process, command: str, errors: asyncio.Task[str]
+    process: asyncio.subprocess.Process,
+    ranked: RankedProgram,
+    command: str,
+    errors: asyncio.Task[str],
 ) -> AsyncIterator[bytes]:
     while process.stdout is not None and (data := await process.stdout.read(_CHUNK_BYTES)):
         yield data
     output = await errors
     if status := await process.wait():
-        raise ResticError(command, status, output)
+        raise ResticError(command, status, output, out_of_memory=ranked.ran_out_of_memory())
 
 
 def _reason(output: str) -> str:

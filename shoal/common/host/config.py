@@ -150,6 +150,11 @@ class HostConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return Path(self.state) / "replicated"
 
     @property
+    def cgroup_parent(self) -> str:
+        """The parent of the cgroups of this host's containers and jobs."""
+        return f"/shoal/{self.instance}"
+
+    @property
     def link_prefix(self) -> str:
         """The prefix of this host's network interface names (15 bytes at most in all)."""
         if len(self.instance) <= _MAX_LINK_PREFIX:

@@ -16,6 +16,8 @@ from shoal.model.formats.json_names import FullJSON
 
 FILES_DIRECTORY = "_data"
 """The directory in a snapshot of files that has the volume's content, owner and mode."""
+BEFORE_RESTORE = "before restore"
+"""The tag `reason` of the snapshot that a restore takes while the services are stopped."""
 PART, OTHER_FILES = "part", "other-files"
 """A dump's tag `other-files` is the ID of a snapshot whose only tag is `part=other-files`.
 
