@@ -77,6 +77,7 @@ from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.stalls import watching_stalls
 from shoal.common.clock import Clock, SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -138,6 +139,7 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
 
     loop.add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, stop_all)
     async with AsyncExitStack() as stack:
+        stack.enter_context(watching_stalls())
         stop_containers = await _serve(config, control_fd, stack)
         _log.info("agent is ready", socket=str(config.socket))
         await stopping.wait()
