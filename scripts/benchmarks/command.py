@@ -31,6 +31,7 @@ from scripts.benchmarks import (
     mesh,
     names,
     network,
+    overload,
     reboot,
     redeploys,
     release,
@@ -97,6 +98,7 @@ def main() -> int:
         ("floating-ip", _add_floating_ip_flags),
         ("git", _add_git_flags),
         ("ingress", _add_ingress_flags),
+        ("overload", _add_overload_flags),
         ("reboot", _add_reboot_flags),
         ("release", _add_release_flags),
         ("mesh", _add_mesh_flags),
@@ -164,6 +166,14 @@ def _add_git_flags(parser: argparse.ArgumentParser) -> None:
     parser.description = git.__doc__
     parser.add_argument("--rounds", type=partial(_number_in, range(1, 101)), default=5)
     parser.add_argument("--branches", type=partial(_number_in, range(1001)), default=50)
+
+
+def _add_overload_flags(parser: argparse.ArgumentParser) -> None:
+    parser.description = overload.__doc__
+    count = partial(_number_in, range(1, 101))
+    parser.add_argument("--percent", type=count, default=15, help="each host's share of a core")
+    parser.add_argument("--minutes", type=count, default=10)
+    parser.add_argument("--apps", type=count, default=20)
 
 
 def _add_reboot_flags(parser: argparse.ArgumentParser) -> None:
@@ -301,6 +311,9 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
     ),
     "beside-build": lambda arguments: beside_build.beside_build(arguments.rounds),
     "git": lambda arguments: git.git(arguments.rounds, arguments.branches),
+    "overload": lambda arguments: overload.overload(
+        arguments.percent / 100, arguments.minutes, arguments.apps
+    ),
     "redeploys": lambda arguments: redeploys.redeploys(arguments.rounds),
     "release": lambda arguments: release.release(
         arguments.parts, arguments.rounds, arguments.runs
