@@ -53,6 +53,7 @@ from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_u
 from agent.image_cleanup.old_deploy_images import OldDeployImages
 from agent.image_cleanup.removal import ImageRemoval, check_periodically
 from agent.image_cleanup.unused_project_files import UnusedProjectFiles
+from agent.images.repair import ImageRepair
 from agent.images.store import ImageStore
 from agent.mesh.host_mesh import Mesh
 from agent.metrics.recent_activity import RecentActivity
@@ -441,6 +442,7 @@ def _image_cleanup(
     )
     return {
         "image garbage collection": collector.run(),
+        "image repair": ImageRepair(images, HostProblems(config.run)).run(),
         "old images": check_periodically(
             OldDeployImages(images, removal).check, "old deploy images"
         ),
