@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from agent.audit.host_log import HostLog
 from agent.engine.engine import Engine
 from agent.images.store import ImageStore
+from agent.metrics.oom_kills import OomKills
 from agent.metrics.recent_activity import RecentActivity
 from agent.network.peer_probe import PeerProbe
 from shoal import __version__
@@ -36,7 +37,8 @@ def add_usage_route(
     directory: str,
 ) -> RecentActivity:
     """Add the usage route; the caller must run the returned activity tracker."""
-    activity = RecentActivity(lambda: engine.registry, SystemClock())
+    kills = OomKills(lambda container: engine.runtime.oom_kills(container))
+    activity = RecentActivity(lambda: engine.registry, kills, SystemClock())
 
     async def measure() -> HostUsage:
         # A hung Traefik must not make this node look unresponsive.
@@ -47,6 +49,7 @@ def add_usage_route(
             _measure(engine, images, audit, directory),
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
+            oom_kills=activity.oom_kills,
             unreachable_nodes=probe.unreachable,
             lossy_nodes=probe.quality.lossy,
             large_packets_lost=probe.quality.dropping_large,

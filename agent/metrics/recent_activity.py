@@ -1,4 +1,4 @@
-"""Measures the host's recent CPU usage and the error rates of routes."""
+"""Measures the host's recent CPU usage, the error rates of routes, and OOM kills."""
 
 import asyncio
 import os
@@ -7,9 +7,10 @@ from collections.abc import Callable, Iterable
 from agent.engine.container import Container
 from agent.metrics.ingress_requests import Series, read_series, requests_by_route
 from agent.metrics.meter import cpu_seconds
+from agent.metrics.oom_kills import OomKills
 from agent.metrics.route_errors import RouteErrors
 from shoal.common.clock import Clock, monotonic
-from shoal.model.api.host_usage import FailingRoute
+from shoal.model.api.host_usage import FailingRoute, TaskOomKills
 
 _IDLE_SECONDS = 10.0
 _FRESH_SECONDS = 1.0
@@ -22,7 +23,11 @@ class RecentActivity:
         cpu_percent: of all cores, between the last two readings; None before the second.
     """
 
-    def __init__(self, containers: Callable[[], Iterable[Container]], clock: Clock) -> None:
+    def __init__(
+        self, containers: Callable[[], Iterable[Container]], kills: OomKills, clock: Clock
+    ) -> None:
+        self._kills = kills
+        self.oom_kills: tuple[TaskOomKills, ...] = ()
         self._containers = containers
         self._clock = clock
         self._routes = RouteErrors()
@@ -48,6 +53,7 @@ class RecentActivity:
                 return
             busy = cpu_seconds()
             running = [container for container in self._containers() if container.state.running]
+            self.oom_kills = self._kills.read(running)
             series = await read_series(running, self._series)
             if last is not None:  # at the agent's start, Traefik's counters may be days old
                 share = (busy - last[1]) / (now - last[0]) / (os.cpu_count() or 1)

@@ -247,6 +247,10 @@ class Runtime(Protocol):
         """Return the resource usage of its cgroup; raises `Conflict` if it is not running."""
         ...
 
+    def oom_kills(self, container: str) -> int:
+        """Return how many of its processes were killed for lack of memory; 0 if unknown."""
+        ...
+
     async def pids(self, container: str) -> tuple[int, ...]:
         """Return the pids of the container's processes as the host sees them."""
         ...

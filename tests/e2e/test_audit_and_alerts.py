@@ -126,3 +126,20 @@ def test_crash_alert_includes_logs_and_is_resolved(
         wanted.issubset,
     )
     assert alert["id"] in shoal(cluster, "alerts", "--all")
+
+
+@pytest.mark.release
+def test_child_that_is_killed_for_memory_in_a_running_task_is_alerted(
+    cluster: Cluster, webhook: HttpReceiver
+) -> None:
+    hog = "while true; do dd if=/dev/zero of=/dev/null bs=200M count=1; sleep 2; done"
+    cluster.docker(
+        *("m1", "service", "create", "-d", "--no-resolve-image", "--name=hungry"),
+        *("--limit-memory=32M", "busybox", "sh", "-c", hog),
+    )
+    try:
+        (alert, *_) = eventually(lambda: webhook.alerts("service/hungry"), bool, 90)
+        assert alert["title"] == "hungry loses processes: it runs out of memory"
+        assert "hungry loses processes" in shoal(cluster, "status")
+    finally:
+        cluster.docker("m1", "service", "rm", "hungry")

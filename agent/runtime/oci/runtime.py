@@ -319,6 +319,10 @@ class OciRuntime(TaskOwner):
             cgroups.read_stats, self._hierarchies, tracked.cgroup, self._clock
         )
 
+    def oom_kills(self, container: str) -> int:
+        tracked = self._containers.get(container)
+        return cgroups.oom_kills(self._hierarchies, tracked.cgroup) if tracked else 0
+
     async def pids(self, container: str) -> tuple[int, ...]:
         tracked = self._running(container)
         return await asyncio.to_thread(cgroups.processes, self._hierarchies, tracked.cgroup)
