@@ -8,6 +8,7 @@ import hashlib
 import platform
 import shutil
 import subprocess
+from collections.abc import Mapping
 from pathlib import Path
 from unittest.mock import patch
 from zipfile import ZipFile
@@ -68,9 +69,16 @@ def build_native(checkout: Path, directory: Path) -> None:
 
 
 def as_version(
-    package: Path, version: str, directory: Path, oldest: str = OLDEST_VERSION
+    package: Path,
+    version: str,
+    directory: Path,
+    oldest: str = OLDEST_VERSION,
+    additions: Mapping[str, str] | None = None,
 ) -> Path:
-    """Rebuild the package as another version, which works with those since `oldest`."""
+    """Rebuild the package as another version, which works with those since `oldest`.
+
+    `additions` is code to append to files, by their names.
+    """
     wheel = next(package.parent.glob(f"shoal-{__version__}-*.whl"))
     renamed = directory / wheel.name.replace(__version__, version)
     with ZipFile(wheel) as source, ZipFile(renamed, "w") as target:
@@ -83,7 +91,7 @@ def as_version(
                 content = content.replace(
                     line % OLDEST_VERSION.encode(), line % oldest.encode()
                 )
-            target.writestr(name, content)
+            target.writestr(name, content + (additions or {}).get(name, "").encode())
     with patch(f"{build_package.__module__}.OLDEST_VERSION", oldest):
         return build_package(renamed, NATIVE, "zstd")
 

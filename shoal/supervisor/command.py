@@ -12,6 +12,7 @@ from shoal.common.host.config import DEFAULT_FILE, load_config
 from shoal.common.host.release_files import REFUSED_STATUS, check_release
 from shoal.common.log import set_up_logging
 from shoal.model.errors import FailedPrecondition
+from shoal.supervisor.error_responder import answering_failed_start
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor
 
@@ -100,7 +101,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the supervisor until a signal stops it."""
-    flags = vars(arguments)
+    with answering_failed_start():
+        return _run(vars(arguments))
+
+
+def _run(flags: dict[str, Any]) -> int:
     config = load_config(flags.pop("config"), flags)
     set_up_logging("host")
     try:

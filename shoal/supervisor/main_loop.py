@@ -17,6 +17,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crash_message
 from shoal.common.host.kept_sockets import LISTENING, kept_name, socket_group
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, KeepDescriptor, Pids
+from shoal.common.host.upgrade_problem import report_upgrade_failure
 from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs
@@ -49,6 +50,7 @@ class Supervisor:
         self._processes.kept_descriptors.restore(systemd.passed)
         roles = Path(config.state) / "roles.json"
         self._request_handler = RequestHandler(self._processes, roles, systemd)
+        report_upgrade_failure(config.run)
         self._systemd = systemd
         self._api_socket = Path(config.run) / "docker.sock"
         self._pids_file = Path(config.run) / "pids.json"

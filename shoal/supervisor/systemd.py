@@ -21,6 +21,15 @@ _FIRST_DESCRIPTOR = 3
 """Number of the first descriptor that systemd passes, by convention."""
 
 
+def passed_descriptors() -> dict[str, int]:
+    """Return the descriptors that systemd has passed, by name. `Systemd` takes them over."""
+    owner, count, names = (os.environ.get(name, "") for name in _PASSED_VARIABLES)
+    if owner != str(os.getpid()) or not names:
+        return {}
+    descriptors = range(_FIRST_DESCRIPTOR, _FIRST_DESCRIPTOR + int(count))
+    return dict(zip(names.split(":"), descriptors, strict=True))
+
+
 class Systemd:
     """The connection to systemd; removes systemd's variables from the environment.
 
@@ -30,11 +39,9 @@ class Systemd:
 
     def __init__(self) -> None:
         self._address = os.environ.pop(_NOTIFY_VARIABLE, "")
-        owner, count, names = (os.environ.pop(name, "") for name in _PASSED_VARIABLES)
-        self.passed: dict[str, int] = {}
-        if owner == str(os.getpid()) and names:
-            descriptors = range(_FIRST_DESCRIPTOR, _FIRST_DESCRIPTOR + int(count))
-            self.passed = dict(zip(names.split(":"), descriptors, strict=True))
+        self.passed = passed_descriptors()
+        for name in _PASSED_VARIABLES:
+            os.environ.pop(name, None)
         for descriptor in self.passed.values():
             os.set_inheritable(descriptor, False)
 

@@ -8,6 +8,7 @@ import argparse
 import asyncio
 import signal
 import sys
+from collections.abc import Awaitable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
@@ -16,18 +17,18 @@ from manager.membership.upgrade.restart_lock import RestartTurn
 from manager.store.etcd import connect
 from manager.store.kv import KV
 from shoal.common.host.config import HostConfig
-from shoal.common.host.data_key_files import is_locked, staying_unlocked
+from shoal.common.host.daemon_problems import crashing_daemons
+from shoal.common.host.data_key_files import is_locked
 from shoal.common.host.release_files import check_release
 from shoal.common.host.systemd_unit import (
-    UNIT,
     has_systemd,
     main_pid,
     require_root,
-    systemctl,
     unit_config,
 )
+from shoal.common.host.unit_restart import restart_unit
 from shoal.common.log import set_up_logging
-from shoal.model.errors import FailedPrecondition, Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable, first_of
 
 _STATUS_ATTEMPTS = 10
 
@@ -48,20 +49,20 @@ def run(arguments: argparse.Namespace) -> int:
     has_member = (Path(config.state) / "etcd" / "data").exists()
     try:
         if arguments.now or not has_member or not main_pid():
-            _restart(config)
+            restart_unit(config)
         else:
             asyncio.run(_restart_in_turn(config))
     except KeyboardInterrupt:
         return 128 + signal.SIGINT
     except ExceptionGroup as group:
-        raise group.exceptions[0] from None
+        raise first_of(group) from None
     return 0
 
 
 async def _restart_in_turn(config: HostConfig) -> None:
     async with connect(Path(config.state) / "etcd") as kv, AsyncExitStack() as stack:
         if not await _votes_with_others(kv):
-            await asyncio.to_thread(_restart, config)
+            await asyncio.to_thread(restart_unit, config)
             return
         turn = RestartTurn(kv, is_listening, _report)
         try:
@@ -71,8 +72,9 @@ async def _restart_in_turn(config: HostConfig) -> None:
                 f"not restarted: {error}. Try again when `shoal node ls` shows all managers"
                 " as ready, or run `shoal restart --now`"
             ) from error
-        await asyncio.to_thread(_restart, config)
-        await (turn.wait_for_member() if is_locked(config) else turn.wait_for_host())
+        await asyncio.to_thread(restart_unit, config)
+        back = turn.wait_for_member() if is_locked(config) else turn.wait_for_host()
+        await _unless_crashing(config, back)
 
 
 async def _votes_with_others(kv: KV) -> bool:
@@ -88,9 +90,19 @@ async def _votes_with_others(kv: KV) -> bool:
     return False
 
 
-def _restart(config: HostConfig) -> None:
-    with staying_unlocked(config):
-        systemctl("restart", UNIT)
+async def _unless_crashing(config: HostConfig, waiting: Awaitable[None]) -> None:
+    """Wait, but raise the cause as soon as a daemon keeps crashing."""
+
+    async def watch() -> None:
+        while True:
+            for crash in (await asyncio.to_thread(crashing_daemons, config.run)).values():
+                raise FailedPrecondition(crash)
+            await asyncio.sleep(1)
+
+    async with asyncio.TaskGroup() as group:
+        watching = group.create_task(watch())
+        await waiting
+        watching.cancel()
 
 
 def _report(obstacle: str) -> None:

@@ -4,11 +4,14 @@ from collections.abc import Mapping
 from contextlib import suppress
 from ipaddress import ip_address
 
+import msgspec
 from msgspec import Struct
 
 from shoal.cli.client.remote_host import RemoteHost
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
+from shoal.common.host.daemon_problems import OF_DAEMON, crash_message
+from shoal.model.api.host_problems import HostProblem
 
 _ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 _SCRIPT = r"""
@@ -30,6 +33,7 @@ part version; shoal --version
 part package; dpkg-query -W -f '${db:Status-Status} ${Version}' shoal
 # While the agent keeps crashing, the socket answers with an error, or before 0.5 not at all.
 part running; timeout 20 shoal dial-stdio ${1:+"$1"} && echo yes
+part problems; grep -h '' "$(dirname "${1:-/run/shoal/docker.sock}")"/problems/*.json
 part node; ls /var/lib/shoal/identity
 part swarm; ls /var/lib/docker/swarm/state.json
 part addresses; ip -o addr show scope global
@@ -55,7 +59,8 @@ class HostFacts(Struct, frozen=True, kw_only=True):
         free_bytes: on the file system of /var/lib/shoal; None if unknown.
         shoal_version: of the `shoal` on root's PATH; empty if there is none.
         package_version: of the Debian package `shoal`, if that is completely installed.
-        is_running: Shoal's agent accepts connections.
+        is_running: Shoal's agent accepts connections, and there is no `crash`.
+        crash: the cause, if its agent or its manager keeps crashing.
         has_node_identity: its state directory has the certificate of a cluster's node.
         is_in_docker_swarm: its Docker Engine is a node of a swarm.
         addresses: the IP addresses of its interfaces.
@@ -79,6 +84,7 @@ class HostFacts(Struct, frozen=True, kw_only=True):
     shoal_version: str = ""
     package_version: str = ""
     is_running: bool = False
+    crash: str = ""
     has_node_identity: bool = False
     is_in_docker_swarm: bool = False
     addresses: tuple[str, ...] = ()
@@ -103,6 +109,8 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
     status, _, package_version = line("package").partition(" ")
     disk = parts.get("disk", "").rpartition("\n")[2].split()[3:4]
     controllers = line("controllers").split()
+    crash = _crash(parts.get("problems", ""))
+    answers = line("running").endswith("yes") and "HTTP/1.1 503" not in line("running")
     return HostFacts(
         hostname=line("hostname"),
         kernel=line("kernel"),
@@ -120,13 +128,23 @@ def parse_facts(text: str, clock_ahead: float) -> HostFacts:
         free_bytes=int(disk[0]) << 10 if disk and disk[0].isdecimal() else None,
         shoal_version=line("version").removeprefix("shoal "),
         package_version=package_version if status == "installed" else "",
-        is_running=line("running").endswith("yes") and "HTTP/1.1 503" not in line("running"),
+        is_running=answers and not crash,
+        crash=crash,
         has_node_identity=bool(line("node")),
         is_in_docker_swarm=bool(line("swarm")),
         addresses=_addresses(parts.get("addresses", "")),
         settings=tuple(parts.get("settings", "").split()),
         listings={name: parts.get(name, "") for name in ("listeners", "nftables", "iptables")},
     )
+
+
+def _crash(problems: str) -> str:
+    for row in problems.splitlines():
+        with suppress(msgspec.DecodeError):  # a later version's
+            problem = msgspec.json.decode(row, type=HostProblem)
+            if problem.id in (f"{OF_DAEMON}agent", f"{OF_DAEMON}manager"):
+                return printable(crash_message(problem))
+    return ""
 
 
 def _addresses(listing: str) -> tuple[str, ...]:

@@ -17,7 +17,9 @@ from shoal.cli.cluster.host_facts import HostFacts
 from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress
 from shoal.cli.cluster.remote_apt import RemoteApt
+from shoal.common.error_text import printable
 from shoal.common.host.own_files import PACKAGE_CACHE
+from shoal.common.host.package_builds import CURRENT_BUILD, FAILED_UPGRADE, PREVIOUS
 from shoal.model.api.packages import ARCHITECTURES, package_name, wheel_name
 from shoal.model.errors import FailedPrecondition
 
@@ -50,7 +52,11 @@ fi
 "$python" -I -m shoal.cli.distribution --wheel "$wheel" "$@"
 sync "$work"/*.deb; mv "$work"/*.deb "$target"
 """
-_PRUNE = 'find "$1" -mindepth 1 -maxdepth 1 ! -name "$2" -exec rm -rf {} +'
+# The package of the previous build stays for as long as that build does.
+_PRUNE = f"""
+[ -e {CURRENT_BUILD / PREVIOUS} ] || [ ! -d "$1" ] ||
+    find "$1" -mindepth 1 -maxdepth 1 ! -name "$2" -exec rm -rf {{}} +
+"""
 # The package starts Shoal itself, unless a policy-rc.d forbids that or the unit was disabled.
 _START_UNLESS_DONE = """
 [ ! -x /usr/sbin/policy-rc.d ] && systemctl -q is-active shoal.service || shoal install --yes
@@ -66,6 +72,7 @@ class Target(Struct, kw_only=True):
     Attributes:
         status: dpkg's status of the package, such as `installed`; empty if it has none.
         has_build: that package is the build that is being installed.
+        has_failed: the upgrade to that package has failed, so it needs a new installation.
         cached: the architectures whose packages are in its cache, undamaged.
     """
 
@@ -74,6 +81,7 @@ class Target(Struct, kw_only=True):
     status: str
     has_build: bool
     cached: set[str]
+    has_failed: bool = False
 
     @property
     def name(self) -> str:
@@ -119,6 +127,21 @@ async def install_hosts(
         await progress.on_each([t for t in targets if t.status], installer.add_replication)
 
 
+async def check_not_failed(host: RemoteHost) -> None:
+    """Raise the cause if the upgrade to the host's installed package has failed."""
+    said = await host.attempt(("cat", str(FAILED_UPGRADE)), as_root=True)
+    if not said.status:
+        raise FailedPrecondition(
+            f"{printable(said.output.decode(errors='replace'))}\n  The upgrade stops here. Run"
+            " it again to retry, or with --package for another build."
+        )
+
+
+async def _failure_stamp(host: RemoteHost) -> bytes:
+    """Return when the host recorded a failed upgrade; empty if it has no such record."""
+    return (await host.attempt(("stat", "-c%y", str(FAILED_UPGRADE)), as_root=True)).output
+
+
 class Installer:
     """Brings one build to hosts. `scratch` is a local directory for downloaded packages."""
 
@@ -140,13 +163,14 @@ class Installer:
             facts=facts,
             status=status if is_packaged else "",
             has_build=is_packaged and digest == self._source.digest,
+            has_failed=is_packaged and bool(await _failure_stamp(host)),
             cached={name for name in present if await self._is_cached(host, name)},
         )
 
     def is_installed(self, target: Target) -> bool:
         """Whether the host has this build, or this version from pip or a checkout."""
         if target.status:
-            return target.has_build and target.status == "installed"
+            return target.has_build and target.status == "installed" and not target.has_failed
         return target.facts.shoal_version == self._source.version
 
     async def deliver(self, targets: Sequence[Target], keepers: Sequence[Target]) -> None:
@@ -179,18 +203,34 @@ class Installer:
         await self._progress.on_each(everyone, upload)
 
     async def install(self, target: Target) -> None:
+        """Make Shoal run from the delivered package, and remove other packages."""
+        is_new = not self.is_installed(target)
+        await self.switch(target)
+        if is_new:
+            await self.prune(target)
+
+    async def switch(self, target: Target) -> None:
         """Install the delivered package unless the host has it, and make Shoal run from it."""
         host, what = target.host, f"Shoal {self._source.version}"
         if not target.facts.has_systemd:
             raise FailedPrecondition(f"systemd is not running, so {what} cannot be started")
         start: tuple[str, ...] = ("shoal", "install", "--yes")
-        if not self.is_installed(target):
-            await self._install_package(target, RemoteApt(host, self._progress, what))
-            prune = ("sh", "-c", _PRUNE, "sh", str(PACKAGE_CACHE), self._cache.name)
-            await host.run(prune, as_root=True)
-            start = ("sh", "-c", _START_UNLESS_DONE)
-        await host.run(start, as_root=True)
+        had_failed = await _failure_stamp(host)
+        try:
+            if not self.is_installed(target):
+                await self._install_package(target, RemoteApt(host, self._progress, what))
+                start = ("sh", "-c", _START_UNLESS_DONE)
+            await host.run(start, as_root=True)
+        except FailedPrecondition:
+            if await _failure_stamp(host) != had_failed:
+                await check_not_failed(host)
+            raise
         self._progress.step(host.name, "Installed", what)
+
+    async def prune(self, target: Target) -> None:
+        """Remove the cached packages of other builds."""
+        prune = ("sh", "-c", _PRUNE, "sh", str(PACKAGE_CACHE), self._cache.name)
+        await target.host.run(prune, as_root=True)
 
     async def add_replication(self, target: Target) -> None:
         """Add what replicated volumes need to the package. A host can join without it."""
@@ -213,11 +253,11 @@ class Installer:
         if target.status in ("", "installed"):
             await apt.install("--reinstall", "--allow-downgrades", path)
         else:  # apt cannot reinstall a package that dpkg has not finished
-            if not target.has_build or target.status == "half-installed":
+            if not target.has_build or target.has_failed or target.status == "half-installed":
                 await apt.unpack(path)
             if not await apt.configure():
                 await apt.install("--fix-broken")
-        target.status, target.has_build = "installed", True
+        target.status, target.has_build, target.has_failed = "installed", True, False
 
     def _path(self, architecture: str) -> Path:
         return self._cache / package_name(self._source.version, architecture)

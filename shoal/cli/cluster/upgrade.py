@@ -26,7 +26,12 @@ from shoal.cli.client.selection import has_connection_flag, name_cluster
 from shoal.cli.client.store_format import finish_upgrade
 from shoal.cli.cluster.checks import system_objections
 from shoal.cli.cluster.host_facts import read_facts
-from shoal.cli.cluster.installation import Installer, Target, add_package_arguments
+from shoal.cli.cluster.installation import (
+    Installer,
+    Target,
+    add_package_arguments,
+    check_not_failed,
+)
 from shoal.cli.cluster.nodes import list_nodes, wait_while
 from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.package_source import PackageSource, choose_source
@@ -127,7 +132,7 @@ class _Upgrade:
     async def inspect(self, hosts: Sequence[RemoteHost], *, may_downgrade: bool) -> None:
         """Check all hosts, and ask each which node it is.
 
-        Hosts on which Shoal is not running are upgraded now: the quorum may need them.
+        Hosts on which Shoal is stopped or crashing are upgraded now: the quorum may need them.
         """
         check = partial(self._check, may_downgrade=may_downgrade)
         self._targets = await self._progress.on_each(hosts, check)
@@ -138,7 +143,11 @@ class _Upgrade:
         await self._deliver(stopped, keepers=[])
         for target in stopped:
             with self._progress.about(target.name):
-                await self._installer.install(target)
+                if target.facts.crash and self._installer.is_installed(target):
+                    raise FailedPrecondition(
+                        f"{target.facts.crash}. To install another build, give --package."
+                    )
+                await self._installer.switch(target)
         for target in self._targets:
             self._clients[target.name] = await self._stack.enter_async_context(
                 target.host.api()
@@ -172,8 +181,9 @@ class _Upgrade:
             target = targets[node.id]
             with self._progress.about(target.name):
                 if node.id in outdated:
-                    await self._installer.install(target)
+                    await self._installer.switch(target)
                 await self._await_health(manager, node.id, target)
+                await self._installer.prune(target)
             state = "Upgraded" if node.id in outdated else "Current"
             self._progress.done(target.name, state, f"Shoal {self._source.version}")
 
@@ -241,6 +251,7 @@ class _Upgrade:
 
     async def _await_health(self, manager: Client, node_id: str, target: Target) -> None:
         async def obstacle() -> str:
+            await check_not_failed(target.host)
             reason = "the new version is not running"
             if await self._runs(target):
                 reason = await _unhealthy(manager, {node_id})

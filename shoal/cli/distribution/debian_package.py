@@ -15,10 +15,11 @@ from shoal.cli.distribution.debian_programs import ETCD, PACKAGES, unpack_progra
 from shoal.cli.distribution.libraries import GLIBC, PYTHON_MINORS, install_wheel, wheel_metadata
 from shoal.cli.distribution.manual_page import manual_page
 from shoal.cli.install.completion import completion_script
-from shoal.cli.install.layout import PACKAGE_COMMAND, PACKAGE_HOME
+from shoal.cli.install.layout import PACKAGE_COMMAND
 from shoal.cli.install.packages import HOST_PACKAGES
 from shoal.cli.install.unit_files import PACKAGE_UNIT, TEMPLATE
 from shoal.common.host.own_files import ROOT, is_checkout, source_digest
+from shoal.common.host.package_builds import PACKAGE_HOME, WATCH_UNIT
 from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.model.api.packages import package_name
 from shoal.model.releases import OLDEST_VERSION, STATE_FORMAT, Release, compatible_version
@@ -55,6 +56,11 @@ _TEMPLATES = {
     "shoal": f"{_ENVIRONMENT}/bin/shoal",
     "prune-versions": f"{PACKAGE_HOME}/prune-versions",
     "prune-versions.conf": f"{PACKAGE_UNIT}.d/prune-versions.conf",
+    "upgrade.conf": f"{PACKAGE_UNIT}.d/upgrade.conf",
+    WATCH_UNIT: str(PACKAGE_UNIT.with_name(WATCH_UNIT)),
+    "end-failed-upgrade": f"{PACKAGE_HOME}/end-failed-upgrade",
+    # Not a conffile: dpkg would install that too late for the run that configures the package.
+    "dpkg.cfg": "/etc/dpkg/dpkg.cfg.d/shoal",
     "needrestart": "/etc/needrestart/restart.d/shoal.service",
     "copyright": f"{_DOCS}/copyright",
 }

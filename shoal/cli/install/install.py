@@ -16,16 +16,26 @@ import shoal
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.cli.doctor.network import firewalls
 from shoal.cli.install import links, replication, unit_files
-from shoal.cli.install.layout import is_packaged, own_program
+from shoal.cli.install.layout import own_program
 from shoal.cli.install.packages import package_steps
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.install.upgrade import check_host
 from shoal.common.host.config import HostConfig
+from shoal.common.host.package_builds import (
+    CURRENT_BUILD,
+    PREVIOUS,
+    WATCH_UNIT,
+    is_packaged,
+    upgrade_failure,
+)
 from shoal.common.host.release_files import last_start_path, load_last_start
 from shoal.common.host.swarm_ports import ports_notice
 from shoal.common.host.systemd_unit import UNIT, has_systemd, main_pid, systemctl, unit_config
+from shoal.common.host.upgrade_problem import report_upgrade_failure
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+
+_WATCH_SECONDS = 1800.0
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,7 +79,18 @@ def run(arguments: argparse.Namespace) -> int:
     if is_new and (notice := ports_notice(config)):
         print(notice)
     carry_out(steps, arguments)
-    if not steps:
+    _conclude(config, arguments, has_changes=bool(steps), is_new=is_new)
+    return 0
+
+
+def _conclude(
+    config: HostConfig, arguments: argparse.Namespace, *, has_changes: bool, is_new: bool
+) -> None:
+    """Wait for a new build, and print the result."""
+    if not (arguments.dry_run or arguments.no_start):
+        report_upgrade_failure(config.run)
+        _await_new_build()
+    if not has_changes:
         print("This host is already set up.")
     elif not arguments.dry_run and _runs_this_installation(config):
         print(f"{UNIT} runs Shoal {shoal.__version__}.")
@@ -77,7 +98,6 @@ def run(arguments: argparse.Namespace) -> int:
             print(f"Next: docker -H unix://{config.run}/docker.sock swarm init")
     if os.geteuid() == 0:
         sys.stderr.writelines(firewall_warnings(config))
-    return 0
 
 
 def firewall_warnings(config: HostConfig) -> Iterator[str]:
@@ -144,8 +164,26 @@ def _runs_this_installation(config: HostConfig) -> bool:
     )
 
 
+def _await_new_build() -> None:
+    """Wait until a new build of the package has served, and raise if it has failed."""
+    build = Path(sys.prefix)
+    if not (is_packaged() and has_systemd()):
+        return
+    if (build / PREVIOUS).is_dir() or CURRENT_BUILD.resolve() != build:
+        systemctl("start", WATCH_UNIT, seconds=_WATCH_SECONDS)
+        if failure := upgrade_failure():
+            raise FailedPrecondition(failure)
+        if CURRENT_BUILD.resolve() != build:
+            raise FailedPrecondition(
+                f"the upgrade has failed: see `journalctl -u {WATCH_UNIT}`"
+            )
+    if (build / PREVIOUS).is_dir():
+        print("This build has not served yet. If it keeps crashing, the previous one returns.")
+
+
 def _restart() -> None:
     systemctl("daemon-reload")
     if subprocess.call((own_program("shoal"), "restart")):
+        _await_new_build()
         again = "dpkg --configure shoal" if is_packaged() else "shoal install"
         raise FailedPrecondition(f"the installation is not complete: run `{again}` to continue")

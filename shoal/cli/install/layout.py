@@ -1,15 +1,11 @@
 """The location of this installation: the Debian package or a pip install."""
 
-import sys
 import sysconfig
 from pathlib import Path
 
-PACKAGE_HOME = Path("/usr/lib/shoal")
+from shoal.common.host.package_builds import PACKAGE_HOME, is_packaged
+
 PACKAGE_COMMAND = Path("/usr/bin/shoal")
-
-
-def is_packaged() -> bool:
-    return Path(sys.prefix).is_relative_to(PACKAGE_HOME)
 
 
 def own_program(name: str) -> Path:

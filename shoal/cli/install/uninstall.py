@@ -15,11 +15,12 @@ from pathlib import Path
 import msgspec
 
 from shoal.cli.install import links, unit_files
-from shoal.cli.install.layout import PACKAGE_HOME, is_packaged, own_program
+from shoal.cli.install.layout import own_program
 from shoal.cli.install.steps import Step, add_plan_arguments, carry_out
 from shoal.cli.sandbox import cgroups, mounts, processes
 from shoal.cli.sandbox.replication import release_loop_devices
 from shoal.common.host.config import HostConfig
+from shoal.common.host.package_builds import PACKAGE_HOME, is_packaged
 from shoal.common.host.supervisor_messages import (
     MAX_STOP_CONTAINERS_SECONDS,
     STOP_CONTAINERS_FILE,

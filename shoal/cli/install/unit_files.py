@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
-from shoal.cli.install.layout import PACKAGE_COMMAND, is_packaged, own_program
+from shoal.cli.install.layout import PACKAGE_COMMAND, own_program
 from shoal.cli.install.steps import Step
+from shoal.common.host.package_builds import is_packaged
 from shoal.common.host.systemd_unit import UNIT, start_command
 from shoal.common.linux.synced_files import replace_file
 

@@ -1,5 +1,6 @@
 """The problems that the supervisor reports about daemons that keep crashing. Blocking."""
 
+from datetime import datetime
 from pathlib import Path
 
 from shoal.common.host.host_problems import HostProblems
@@ -9,12 +10,21 @@ OF_DAEMON = "daemon/"
 """With `agent`, `manager` or `etcd`, the ID of the problem that this daemon keeps crashing."""
 
 
-def crashing_daemons(run: Path | str) -> dict[str, str]:
-    """Return an error message for each daemon that keeps crashing, by its name."""
+def crash_problems(run: Path | str) -> dict[str, HostProblem]:
+    """Return the problem of each daemon that keeps crashing, by its name."""
     return {
-        problem.id.removeprefix(OF_DAEMON): crash_message(problem)
+        problem.id.removeprefix(OF_DAEMON): problem
         for problem in HostProblems(run).all()
         if problem.id.startswith(OF_DAEMON)
+    }
+
+
+def crashing_daemons(run: Path | str, since: datetime | None = None) -> dict[str, str]:
+    """Return an error message for each such daemon, unless it was reported before `since`."""
+    return {
+        name: crash_message(problem)
+        for name, problem in crash_problems(run).items()
+        if since is None or (problem.since or since) >= since
     }
 
 

@@ -1,0 +1,1 @@
+"""Watches a new build of the Debian package, and returns to the previous one if it crashes."""
