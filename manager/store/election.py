@@ -20,6 +20,7 @@ from msgspec import Struct, json
 from msgspec.structs import replace
 
 from manager.store import kv
+from manager.store.growing_timeout import GrowingTimeout
 from manager.store.keys import LEADER_KEY
 from manager.store.leader_lease import Circumstances, LeaderLease
 from shoal.common.aio.stalls import Stalls, awake_timeout
@@ -96,6 +97,7 @@ class Election:
         self._me = me
         self._rng = rng
         self._settings = ElectionSettings()
+        self._reads = GrowingTimeout(self._settings.attempt)
         self._leader: Leader | None = None
         self._known_revision = 0
         self._leader_changed = asyncio.Condition()
@@ -161,7 +163,7 @@ class Election:
                 await self._pause()
 
     async def _read_leader(self) -> int:
-        async with awake_timeout(self._settings.attempt):
+        async with self._reads.attempt():
             found = await self._store.range(LEADER_KEY)
         await self._set_leader(found.kvs[0] if found.kvs else None, found.revision)
         return found.revision

@@ -15,6 +15,7 @@ import asyncio
 import structlog
 
 from manager.store import kv
+from manager.store.growing_timeout import GrowingTimeout
 from manager.store.keys import mutation_key
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
@@ -38,16 +39,17 @@ _ABANDONED = b"abandoned"
 
 
 async def attempt(
-    store: kv.KV, compares: tuple[kv.Compare, ...], ops: tuple[kv.Op, ...]
+    store: kv.KV,
+    compares: tuple[kv.Compare, ...],
+    ops: tuple[kv.Op, ...],
+    limit: GrowingTimeout | None = None,
 ) -> kv.TxnResult:
     """Send one transaction. Raises `OutcomeUnknown` on a timeout."""
     try:
-        async with awake_timeout(ATTEMPT_SECONDS):
+        async with limit.attempt() if limit else awake_timeout(ATTEMPT_SECONDS):
             return await store.txn(compares, ops)
     except TimeoutError as error:
-        raise kv.OutcomeUnknown(
-            f"the store did not answer within {ATTEMPT_SECONDS:g} s"
-        ) from error
+        raise kv.OutcomeUnknown("the store did not answer a write in time") from error
 
 
 class Mutations:
@@ -58,6 +60,9 @@ class Mutations:
         self._ids = ids
         self._lease = 0
         self._lease_until = 0.0
+        self._reads = GrowingTimeout(ATTEMPT_SECONDS)
+        self._writes = GrowingTimeout(ATTEMPT_SECONDS)
+        self._grants = GrowingTimeout(ATTEMPT_SECONDS)
 
     async def txn(
         self, compares: tuple[kv.Compare, ...], ops: tuple[kv.Op, ...]
@@ -83,7 +88,9 @@ class Mutations:
         while True:
             mark = kv.Put(key, _DONE, await self._shared_lease())
             try:
-                return await attempt(self._store, (*compares, absent), (*ops, mark))
+                return await attempt(
+                    self._store, (*compares, absent), (*ops, mark), self._writes
+                )
             except kv.LeaseNotFound:
                 self._lease = 0
             except kv.OutcomeUnknown as error:
@@ -112,14 +119,16 @@ class Mutations:
     async def _read_or_abandon(self, key: bytes) -> kv.KeyValue | None:
         """Return a transaction's marker key; if absent, create it to block the write."""
         try:
-            async with awake_timeout(ATTEMPT_SECONDS):
+            async with self._reads.attempt():
                 there = await self._store.range(key)
         except TimeoutError as error:
             raise Unavailable("the store did not answer in time") from error
         if there.kvs:
             return there.kvs[0]
         mark = kv.Put(key, _ABANDONED, await self._shared_lease())
-        taken = await attempt(self._store, (kv.CreateRevisionIs(key, 0),), (mark,))
+        taken = await attempt(
+            self._store, (kv.CreateRevisionIs(key, 0),), (mark,), self._writes
+        )
         if not taken.succeeded:
             raise Unavailable("the write arrived while its outcome was being checked")
         return None
@@ -128,7 +137,7 @@ class Mutations:
         now = monotonic()
         if not self._lease or now >= self._lease_until:
             try:
-                async with awake_timeout(ATTEMPT_SECONDS):
+                async with self._grants.attempt():
                     self._lease = (await self._store.lease_grant(LEASE_SECONDS)).id
             except (TimeoutError, kv.OutcomeUnknown) as error:
                 # A lease that was created anyway will expire, and nothing else was written.

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 
 from manager.store import kv
+from manager.store.growing_timeout import GrowingTimeout
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model import errors
 
@@ -62,6 +63,7 @@ class ReadBarrier:
         self._wait_for_revision = wait_for_revision
         self._timeout = timeout
         self._is_sole_writer = is_sole_writer
+        self._reads = GrowingTimeout(ATTEMPT_SECONDS)
         self._required = 0
         self._next_round = _Round()
         # Held during a read, so that later callers are collected in the next round
@@ -105,7 +107,7 @@ class ReadBarrier:
         """Retry until the store returns its revision. The caller sets the timeout."""
         while True:
             try:
-                async with awake_timeout(ATTEMPT_SECONDS):
+                async with self._reads.attempt():
                     found = await self._store.range(_PROBE, count_only=True)
             except (TimeoutError, errors.Unavailable):
                 await asyncio.sleep(RETRY_SECONDS)
