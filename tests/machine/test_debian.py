@@ -53,7 +53,7 @@ _CHOSEN = {
     "tests/integration/network/test_ports.py": "sctp_port_is_reachable_on_host_loopback",
     "tests/contract/test_runtime.py": f"crun and ({_CRUN})",
     "tests/unit/shoal/model/test_key_folding.py": "annotated_fields",
-    "tests/integration/test_ranked_programs.py": "program",
+    "tests/integration/test_ranked_programs.py": "test_ranked_programs",
     "tests/contract/test_seccomp.py": "crun and seccomp",
     "tests/integration/replication/test_launcher.py": "protected_against_low_memory",
     "tests/integration/runtime/test_adoption.py": f"crun and ({_ADOPTED})",
