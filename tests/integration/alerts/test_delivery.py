@@ -4,7 +4,9 @@ import asyncio
 import base64
 import email.policy
 import json
+import socket
 import ssl
+import threading
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from email.header import decode_header, make_header
@@ -21,6 +23,7 @@ from manager.monitoring.alerts.messages import PartlyDelivered, message_of
 from manager.monitoring.alerts.rules import alert_of
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
+from shoal.common.aio.dedicated_thread import Lookups
 from shoal.model.alerts import AlertChannel, AlertSettings
 from shoal.model.api.alerts import ChannelSpec
 from shoal.model.api.problems import Problem, ProblemKind, Severity
@@ -282,4 +285,25 @@ async def test_a_refused_recipient_is_named_and_the_others_get_the_mail() -> Non
     async with mail_server() as box:
         with pytest.raises(PartlyDelivered, match="refuses gone@"):
             await send("mail", box.address, to=("gone@b.test", "a@b.test"))
+    assert len(box.mails) == 1
+
+
+async def test_mail_is_sent_while_the_lookup_of_the_own_name_hangs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    answer = threading.Event()
+    monkeypatch.setattr("manager.monitoring.alerts.mail._NAME_SECONDS", 0.01)
+    monkeypatch.setattr("manager.monitoring.alerts.mail._own_names", Lookups[str](1))
+
+    def own_name() -> str:
+        if threading.current_thread() is not threading.main_thread():  # not for the server
+            answer.wait()
+        return "own.test"
+
+    monkeypatch.setattr(socket, "getfqdn", own_name)
+    try:
+        async with mail_server() as box:
+            await send("mail", box.address, to=("a@b.test",))
+    finally:
+        answer.set()
     assert len(box.mails) == 1
