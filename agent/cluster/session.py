@@ -15,7 +15,7 @@ from agent.cluster.assignments import NOTHING, merge
 from agent.cluster.status_report import Reports
 from proto import dispatcher_pb2, types_pb2
 from proto.convert import from_message, to_message
-from shoal.common.aio.stalls import awake_timeout
+from shoal.common.aio.stalls import awake_timeout, stalled_since
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.model.assignment import Assignments, Difference, Stamp
@@ -30,6 +30,7 @@ _log = structlog.get_logger(__name__)
 
 SILENT_HEARTBEATS = 2
 """The session ends after this many heartbeat intervals without a manager's acknowledgement."""
+_STALL_WINDOW, _OVERLOAD_SECONDS = 120.0, 10.0
 
 
 class MessageStream(Protocol):
@@ -189,7 +190,9 @@ class Session:
         """Read messages while older ones are being applied, to apply them in batches."""
         while True:
             try:
-                async with awake_timeout(SILENT_HEARTBEATS * self._heartbeat):
+                async with awake_timeout(
+                    SILENT_HEARTBEATS * self._heartbeat + _extra_seconds()
+                ):
                     message = await self._stream.read()
             except (ClusterError, TimeoutError) as error:
                 self._end_reason = error
@@ -296,6 +299,12 @@ class Session:
                 to_message(status, report.status)
             messages.append(dispatcher_pb2.AgentMessage(status=update))
         return messages
+
+
+def _extra_seconds() -> float:
+    """An overloaded agent waits longer: its heartbeats are late, and reconnecting is costly."""
+    is_overloaded = stalled_since(monotonic() - _STALL_WINDOW) >= _OVERLOAD_SECONDS
+    return _OVERLOAD_SECONDS if is_overloaded else 0.0
 
 
 def _volumes_message(report: HostVolumes | None) -> dispatcher_pb2.VolumeReport | None:

@@ -49,6 +49,11 @@ class ManagerLease:
             return 0.0
         return monotonic() - self._began
 
+    @property
+    def extra_seconds(self) -> float:
+        """How much longer than usual an overloaded manager waits for its agents."""
+        return self._ttl() - SHORT_TTL
+
     def on_loss(self, callback: Callable[[], None]) -> None:
         """Call `callback` whenever the lease is, or may be, lost."""
         self._on_loss.append(callback)

@@ -447,7 +447,8 @@ class Sessions:
     def seconds_until_silent(self, session: AgentSession) -> float:
         """Return the seconds until the heartbeat timeout; 0 or less if it has passed."""
         heard = session.last_heard
-        return heard + session.silence_limit + stalled_since(heard) - monotonic()
+        limit = session.silence_limit + self._manager_lease.extra_seconds
+        return heard + limit + stalled_since(heard) - monotonic()
 
     def end_all(self) -> None:
         """End every session: this manager has lost its lease."""

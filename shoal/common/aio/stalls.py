@@ -16,8 +16,10 @@ from contextvars import ContextVar
 
 from shoal.common.clock import monotonic
 
-TICK_SECONDS = 0.45
-"""Up to this much of a stall goes unnoticed. Every second tick shares a lease's wake-up."""
+TICK_SECONDS = 0.9
+"""Up to this much of a stall goes unnoticed. A manager wakes then anyway, for its leases."""
+_QUICK_TICK_SECONDS, _QUICK_FOR_SECONDS = 0.3, 60.0
+"""After a stall, the ticks are closer for a while."""
 _STALL_SECONDS = 0.1
 _WAIT_SECONDS = 0.025
 """On a host that is merely busy, the kernel runs a process that wakes up sooner than this."""
@@ -78,7 +80,9 @@ class StallWatch:
 
     def _set_timer(self) -> None:
         self._ticked_at, self._worked = monotonic(), time.thread_time()
-        due = round(self._ticked_at / TICK_SECONDS + 1) * TICK_SECONDS
+        has_stalled = self.stalls.since(self._ticked_at - _QUICK_FOR_SECONDS) > 0
+        period = _QUICK_TICK_SECONDS if has_stalled else TICK_SECONDS
+        due = round(self._ticked_at / period + 1) * period
         self.stalls.expect(due)
         self._timer = asyncio.get_running_loop().call_at(due, self._tick)
 

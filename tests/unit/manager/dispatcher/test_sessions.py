@@ -237,3 +237,11 @@ async def test_stall_of_the_manager_is_no_silence_of_the_agent() -> None:
             assert lab.sessions.seconds_until_silent(session) > 1
             await asyncio.sleep(2.2)
             assert lab.sessions.seconds_until_silent(session) <= 0
+
+
+async def test_overloaded_manager_waits_longer_for_a_heartbeat() -> None:
+    async with running() as lab:
+        session = await lab.sessions.register(NODE, NodeReport(), NEVER)
+        session.set_heartbeat(1.0)
+        lab.manager_lease._ttl = lambda: 10
+        assert lab.sessions.seconds_until_silent(session) == pytest.approx(2 + 7)
