@@ -21,7 +21,7 @@ import structlog
 
 from agent.disk.tree_removal import remove_path, temporary_directory
 from agent.images import zstd
-from agent.images.blobs import BlobStore
+from agent.images.blobs import BlobStore, LostBlob
 from agent.images.layer_comparison import fix_tree, measure, tree_digest
 from agent.images.manifest import Descriptor
 from agent.images.progress import run_concurrently
@@ -317,8 +317,12 @@ class LayerStore:
         try:
             found, files = await self._extract(unpacker, blob, target, on_read)
             self._check_diff_id(diff_id, blob, found)
-        except (InvalidArgument, OSError):
-            await run_steps(self._blobs.require(blob))  # do not blame the image for the disk
+        except InvalidArgument as error:
+            if await run_steps(self._blobs.check(blob)):
+                raise
+            raise InvalidArgument(f"{error}; {LostBlob(self._blobs.path(blob))}") from error
+        except OSError:
+            await run_steps(self._blobs.require(blob))
             raise
         return files
 
