@@ -41,7 +41,7 @@ from agent.cluster.join_and_leave import JoinAndLeave
 from agent.cluster.machine_reboot import find_obstacle, reboot_machine
 from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
-from agent.disk.damage_review import review_damaged_files
+from agent.disk.damage_review import DamageReview
 from agent.disk.state_files import StateFiles
 from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.container_shares import watch_container_shares
@@ -80,6 +80,7 @@ from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.stalls import watching_stalls
 from shoal.common.clock import Clock, SystemClock
+from shoal.common.cluster.vital_files import repair_vital_files
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig, load_config
@@ -123,7 +124,10 @@ def _configured(host: HostConfig) -> AgentConfig:
     config = AgentConfig(host=host)
     fresh = not config.containers.exists()
     record_new_host(host)
-    subnet = default_bridge.load_or_choose(config.state, config.link_prefix, fresh=fresh)
+    repair_vital_files(host)
+    subnet = default_bridge.load_or_choose(
+        config.state, config.link_prefix, fresh=fresh, run=config.run
+    )
     return msgspec.structs.replace(config, local_subnet=subnet)
 
 
@@ -201,7 +205,7 @@ async def _serve(
         "replicated volumes": replication.run(),
         "state files": files.run(),
         "shares": watch_container_shares(engine),
-        "damaged files": review_damaged_files(files.damaged),
+        "damaged files": DamageReview(config.host).run(),
         **_networking(network, discovery, endpoints, engine),
         "API for managers": ManagersApi(membership, server).run(),
         **_image_cleanup(config, images, engine, builds),
@@ -266,9 +270,10 @@ async def _start_engine(
     stack: AsyncExitStack,
 ) -> Engine:
     clock = SystemClock()
+    volumes = Volumes(config.volumes, clock, files.damaged)
     runtime = await stack.enter_async_context(_runtime(config, runtimes, clock))
     return await stack.enter_async_context(
-        Engine(settings, runtime, images, network, Volumes(config.volumes, clock), files, clock)
+        Engine(settings, runtime, images, network, volumes, files, clock)
     )
 
 
@@ -328,6 +333,7 @@ async def _api_server(
 ) -> tuple[EngineServer, RecentActivity]:
     peers = SocketPeers(config.host.hostname, config.manager_socket, engine.registry.name_of)
     audit = HostLog(config.state / "audit")
+    audit.set_aside_damaged(engine.damaged_files)
     activity = host_usage.add_usage_route(
         router,
         engine,
@@ -365,6 +371,7 @@ def _connect(
     engine.network_endpoints.dns, engine.network_endpoints.cluster = dns, endpoints
     engine.networks.in_cluster = lambda: membership.identity is not None
     engine.networks.assignments = membership.last_assignments
+    membership.remove_task_containers = engine.remove_task_containers
     membership.routes = lambda: network.routes
 
 

@@ -22,9 +22,12 @@ from agent.runtime.oci import cgroups
 from agent.runtime.oci.apparmor import set_up_apparmor
 from agent.runtime.oci.capabilities import from_mask
 from shoal.common.clock import SystemClock
+from shoal.common.cluster.vital_files import parse_engine_id
 from shoal.common.host import oci_runtimes
 from shoal.common.host.config import HostConfig
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.log_limit import log_limit
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.common.random_values import new_hex_id
 from shoal.model.resources import parse_generic_resources
@@ -117,7 +120,7 @@ def host_info(
     config: AgentConfig, features: HostFeatures, runtimes: Mapping[str, str], clock: SystemClock
 ) -> HostInfo:
     return HostInfo(
-        identity=_engine_id(config.state / "engine-id"),
+        identity=_engine_id(config),
         hostname=config.host.hostname,
         labels=config.host.labels,
         generic_resources=parse_generic_resources(config.host.generic_resources),
@@ -133,11 +136,18 @@ def host_info(
     )
 
 
-def _engine_id(file: Path) -> str:
+def _engine_id(config: AgentConfig) -> str:
     """Return the id that `docker info` shows for this host; created at the first start."""
-    if not file.exists() or not file.stat().st_size:  # empty: a full disk
-        replace(file, new_hex_id().encode())
-    return file.read_text()
+    file, new = config.state / "engine-id", new_hex_id()
+    try:
+        return read_checked(file, parse_engine_id)
+    except FileNotFoundError:
+        replace(file, new.encode())
+    except DamagedFile as damage:
+        effect = "`docker info` shows a new ID for this host. The node's ID is the same."
+        if DamagedFiles(config.state, config.run).set_aside(damage, effect):
+            replace(file, new.encode())
+    return new
 
 
 def _version(program: str) -> str:

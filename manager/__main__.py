@@ -33,6 +33,7 @@ from manager.membership.etcd_join import (
 )
 from manager.membership.etcd_member import EtcdMember
 from manager.membership.force_new_cluster import force_new_cluster
+from manager.membership.intact_files import require_right_data_key, wait_for_intact_files
 from manager.membership.integrity.comparison import Copies, ask_through_agent
 from manager.membership.integrity.copy_checks import CopyChecks
 from manager.membership.integrity.digests import serving_digests
@@ -87,6 +88,10 @@ async def _run_until_sigterm(
     assert main_task is not None  # noqa: S101 - a coroutine run by asyncio.run is a task
     loop.add_signal_handler(signal.SIGTERM, main_task.cancel)
     host = SupervisorClient(control_fd)
+    try:
+        await wait_for_intact_files(config)
+    except asyncio.CancelledError:
+        return
     manager = Manager(config, host)
 
     def end_startup() -> None:
@@ -288,6 +293,7 @@ class Manager:
         parts = manager.parts
         async with asyncio.TaskGroup() as group:
             await manager.load(group)
+            await require_right_data_key(self._config, parts.authorities)
             startup_alerts.cancel()  # first: a controller takes over its file
             await asyncio.wait([startup_alerts])
             manager.start(group)

@@ -257,7 +257,7 @@ class ClusterGateway:
         section = self._membership.swarm_section()
         if _is_locked(section):
             raise Unavailable(LOCKED_MESSAGE)
-        raise Unavailable(WORKER if section["NodeID"] else NOT_IN_SWARM)
+        raise Unavailable(WORKER if section["NodeID"] else section["Error"] or NOT_IN_SWARM)
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
         """Send a request to this host's manager; return the decoded response.

@@ -8,6 +8,7 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
+from agent.cluster import journal
 from agent.engine.engine import Engine
 from agent.volumes.records import Volume
 from shoal.common.aio.pacing import paced
@@ -83,6 +84,7 @@ class VolumeHandlers:
             labels=request.labels,
             options=request.driver_opts,
         )
+        self._engine.replicated.notify()  # tasks wait for a record that was damaged
         self._engine.events.publish("volume", "create", volume.name, {"driver": "local"})
         return call.json(volume.to_wire(), 201)
 
@@ -96,10 +98,12 @@ class VolumeHandlers:
         if self._volumes.is_replicated(volume.name):
             state = self._volumes.why_closed(volume.name) or "it is mounted on this node"
             return volume.to_wire() | {"Status": {"Replicated": state}}
-        if (mark := self._volumes.outdated.get(volume.name)) is None:
-            return volume.to_wire()
-        status = {"Outdated": f"service {mark.service} moved to {mark.moved_to}"}
-        return volume.to_wire() | {"Status": status}
+        status = {}
+        if self._volumes.is_unread(volume.name):
+            status["Damaged"] = "its labels and options are lost"
+        if (mark := self._volumes.outdated.get(volume.name)) is not None:
+            status["Outdated"] = f"service {mark.service} moved to {mark.moved_to}"
+        return volume.to_wire() | ({"Status": status} if status else {})
 
     @handles(docker_routes.VOLUME_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
@@ -130,12 +134,15 @@ class VolumeHandlers:
         filters = call.filters({"all", "label", "label!"})
         pruning = PruneFilters(filters, self._clock.now())
         include_named = filters.boolean("all") or call.version < (1, 42)
+        self._check_users_are_known()
         deleted, freed, users = [], 0, self._engine.volume_users()
         for volume in list(self._volumes):
             is_disposable = volume.anonymous and volume.name not in self._volumes.outdated
             if users[volume.name] or not (include_named or is_disposable):
                 continue
             if volume.options:  # as in Docker: a mounted volume takes no space here
+                continue
+            if self._volumes.is_unread(volume.name):
                 continue
             if pruning.matches(volume.labels) and not self._volumes.is_replicated(volume.name):
                 size = await self._engine.sizes.of(Path(volume.mountpoint))
@@ -146,6 +153,17 @@ class VolumeHandlers:
                     freed += size
         self._engine.events.publish("volume", "prune", "", {"reclaimed": str(freed)})
         return call.json({"VolumesDeleted": deleted or None, "SpaceReclaimed": freed})
+
+    def _check_users_are_known(self) -> None:
+        causes = [container.damage for container in self._engine.registry if container.damage]
+        claims = self._volumes.directory.with_name(journal.FILE)
+        if self._engine.damaged_files.is_reported(claims):
+            causes.append(f"{claims} is damaged")
+        if causes:
+            raise Conflict(
+                f"cannot tell which volumes are unused, because {causes[0]}. For the remedy,"
+                " run: shoal doctor"
+            )
 
     async def _delete(self, name: str) -> None:
         await asyncio.to_thread(self._volumes.remove, name, self._engine.users_of)

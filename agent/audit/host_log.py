@@ -12,6 +12,8 @@ import msgspec
 import structlog
 
 from shoal.common.aio.pacing import paced
+from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.linux.checked_reads import DamagedFile, check_start
 from shoal.model.audit import Entry, Selection, bounded
 from shoal.model.objects import EPOCH
 
@@ -37,6 +39,14 @@ class HostLog:
         self._unwritten: deque[bytes] = deque(maxlen=_MAX_UNWRITTEN)
         self._old = defaultdict[Path, _OldPart](_OldPart)
         self.appended = 0
+
+    def set_aside_damaged(self, damaged: DamagedFiles) -> None:
+        """Make room for new entries if a file is unreadable, or is no audit log."""
+        for path in (self._previous, self._current):
+            try:
+                check_start(path, b"\n{")
+            except DamagedFile as damage:
+                damaged.set_aside(damage, "`shoal audit` no longer shows its entries.")
 
     def append(self, entry: Entry) -> None:
         line = msgspec.json.encode(bounded(entry))

@@ -7,6 +7,7 @@ Owns the identity on disk and the `ClusterAgent`, which exists while the host ha
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ import structlog
 
 from agent.cluster.certificate_renewal import CertificateClient
 from agent.cluster.cluster_agent import ClusterAgent
+from agent.cluster.journal import Journal
 from agent.cluster.leave_calls import announce_leave
 from agent.cluster.local_manager import LocalManager
 from agent.cluster.network_attachment import Attachment, AttachmentClient, AttachRequest
@@ -23,13 +25,14 @@ from shoal.common.clock import Clock
 from shoal.common.cluster import advertise
 from shoal.common.cluster.certificate_renewal import RenewalLoop, follow_identity
 from shoal.common.cluster.known_managers import load_managers
+from shoal.common.cluster.vital_files import keep_spare_copies, why_not_a_node
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.model.assignment import Assignments, ManagerAddress
-from shoal.model.errors import AlreadyExists, NotFound, PermissionDenied, Unavailable
+from shoal.model.errors import AlreadyExists, Internal, NotFound, PermissionDenied, Unavailable
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.spec.cluster import RemoteManager
 
@@ -72,6 +75,9 @@ class HostCluster:
         self._node_tasks: StoppableGroup | None = None
         self._ended = asyncio.Event()
         self._removed = ""
+        self.damage = ""
+        """Which damaged file keeps this host out of its cluster, if any."""
+        self.remove_task_containers: Callable[[], Awaitable[None]] | None = None
         self.routes: Callable[[], Sequence[str]] = tuple  # the host's own routes
         self.on_leave: Callable[[], Awaitable[None]] | None = None
         """Awaited when this host leaves its cluster, after its tasks are gone."""
@@ -120,9 +126,11 @@ class HostCluster:
 
     async def restore(self) -> None:
         """Load identity and journal from disk; call it before the engine adopts containers."""
-        try:
+        identity = None
+        with suppress(NotFound, Internal):  # loading also finishes an interrupted renewal
             identity = self.identity_store.load()
-        except NotFound:
+        self.damage = why_not_a_node(self._config)
+        if identity is None or self.damage:
             return
         # The addresses saved at join are used until the journal has some.
         self.use_identity(identity, load_managers(self._config.state))
@@ -232,6 +240,7 @@ class HostCluster:
             raise NotFound("no identity to follow")
         seen = current.get()
         while True:
+            keep_spare_copies(self._config)
             if seen.role is Role.MANAGER:
                 known = self._agent.manager_addresses() if self._agent is not None else ()
                 await self.manager.start(known)
@@ -262,6 +271,18 @@ class HostCluster:
         advertise.forget_addresses(self._config)
         await self.mesh.remove()
         _log.info("left the cluster", node=current.get().node_id)
+
+    async def leave_damaged(self) -> None:
+        """Leave without a usable identity, and so without notice to the managers."""
+        await self.manager.stop()
+        if self.remove_task_containers is not None:
+            await self.remove_task_containers()
+        await asyncio.to_thread(Journal(Path(self._config.state)).remove)
+        await asyncio.to_thread(self.identity_store.remove)
+        advertise.forget_addresses(self._config)
+        await self.mesh.remove()
+        self.damage = ""
+        _log.info("left the cluster")
 
     # -- users' containers on cluster networks
 
@@ -333,9 +354,9 @@ class HostCluster:
             return {
                 "NodeID": "",
                 "NodeAddr": "",
-                "LocalNodeState": "inactive",
+                "LocalNodeState": "error" if self.damage else "inactive",
                 "ControlAvailable": False,
-                "Error": "",
+                "Error": self.damage,
                 "RemoteManagers": None,
             }
         found = agent.state().swarm_section()

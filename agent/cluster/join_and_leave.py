@@ -41,6 +41,9 @@ MANAGER_LEAVES = (
     "The only way to restore a swarm that has lost consensus is to reinitialize it with "
     "`--force-new-cluster`. Use `--force` to suppress this message."
 )
+DAMAGED_LEAVES = (
+    "Leaving with `--force` deletes the node's tasks and, on a manager, its copy of the store."
+)
 
 
 class JoinRequest(SwarmJSON, frozen=True, kw_only=True):
@@ -139,7 +142,7 @@ class JoinAndLeave:
     async def remove_mesh(self) -> None:
         """Undo `prepare_mesh` and `apply_mesh`."""
         async with self._lock:
-            if self._cluster.agent is not None:
+            if self._cluster.agent is not None or self._cluster.damage:
                 raise FailedPrecondition(
                     "this host is in a cluster: `docker swarm leave` takes it out of the"
                     " cluster and its mesh"
@@ -229,6 +232,12 @@ class JoinAndLeave:
         """Remove this host's tasks, manager and identity."""
         async with self._lock:
             agent, current = self._cluster.agent, self._cluster.identity
+            if self._cluster.damage:
+                if not force:
+                    raise Unavailable(f"{self._cluster.damage}. {DAMAGED_LEAVES}")
+                await self._detach_all()
+                await self._cluster.leave_damaged()
+                return
             if agent is None or current is None:
                 raise Unavailable(NOT_IN_CLUSTER)
             if current.get().role is Role.MANAGER and not self._cluster.removed:
@@ -251,6 +260,8 @@ class JoinAndLeave:
                 return await self._cluster.manager.restore_in_place(
                     target, snapshot, own, address
                 )
+            if self._cluster.damage:
+                check_restore_in_place(Role.MANAGER, "", force=force)
             answer, event = await self._restore_anew(target, snapshot, own, address)
         await _first_assignments(event)
         return answer
@@ -270,7 +281,8 @@ class JoinAndLeave:
         try:
             answer = await self._cluster.manager.restore_anew(target, body, own)
         except ClusterError:
-            await asyncio.to_thread(self._cluster.identity_store.remove)
+            if not self._cluster.damage:  # else users may still repair it
+                await asyncio.to_thread(self._cluster.identity_store.remove)
             raise
         event = self._cluster.next_assignments
         await self._cluster.restore()
@@ -291,6 +303,10 @@ class JoinAndLeave:
                     await self._cluster.manager.start(())
 
     def _check_in_no_cluster(self) -> None:
+        if self._cluster.damage:
+            raise Unavailable(
+                f"This node is already part of a swarm, but {self._cluster.damage}"
+            )
         if self._cluster.agent is not None:
             raise Unavailable(ALREADY_IN_CLUSTER)
 

@@ -6,24 +6,28 @@ resumes these tasks as if they had just been assigned. Only `agent.cluster.worke
 """
 
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 
 import msgspec
-import structlog
 from msgspec import field
 from msgspec.structs import replace
 
 from agent.disk.state_files import StateFiles
 from agent.disk.state_files import replace as replace_file
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged
+from shoal.model.api.host_problems import Remedy
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Internal
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
 
-_log = structlog.get_logger(__name__)
-
 FILE = "agent.json"
 NO_STAMP = Stamp(incarnation=0, epoch=0, revision=0)
+_EFFECT = (
+    "Until a manager sends the node's tasks again, the node starts none and prunes no volume."
+)
+_RECONNECT = Remedy(label="Check that the node reaches a manager", command="shoal doctor")
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,20 +57,22 @@ class Journal:
     def __init__(self, directory: Path, files: StateFiles | None = None) -> None:
         self._path = directory / FILE
         self._files = files or StateFiles(directory / "unwritten")
+        self._may_be_reported = True
 
     def load(self) -> Entry:
         """Return the journal; an empty one if there is no file or it is damaged.
 
-        A damaged file is renamed: the managers send everything again, and the engine finds the
-        containers by their labels.
+        A damaged file is set aside: the managers send everything again, and the engine finds
+        the containers by their labels.
         """
         try:
-            return msgspec.json.decode(self._files.read(self._path), type=Entry)
+            return self._files.read_checked(
+                self._path, partial(msgspec.json.decode, type=Entry)
+            )
         except FileNotFoundError:
             return Entry()
-        except msgspec.DecodeError as error:
-            _log.error("journal damaged", path=str(self._path), reason=str(error))
-            self._path.replace(self._path.with_suffix(".damaged"))
+        except DamagedFile as damage:
+            self._files.damaged.set_aside(damage, _EFFECT, (_RECONNECT,))
             return Entry()
 
     def save(self, content: Entry) -> None:
@@ -76,7 +82,13 @@ class Journal:
             self._files.keep(self._path, msgspec.json.encode(content), replace_file)
         except OSError as error:
             raise Internal(f"cannot write {self._path}: {error.strerror}") from error
+        if self._may_be_reported and content.stamp.revision:
+            self._may_be_reported = False
+            self._files.damaged.repaired(self._path)
 
     def remove(self) -> None:
         """Delete the journal when leaving the cluster. Idempotent."""
+        if self._path.is_dir():
+            delete_damaged(self._path)
         self._files.remove(self._path)
+        self._files.damaged.repaired(self._path)

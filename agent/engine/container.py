@@ -30,6 +30,7 @@ class Container:
     Attributes:
         directory: data that must survive a reboot: record, root file system, logs.
         bundle: the runtime files of one run; a reboot empties it.
+        damage: why its record on disk is unusable. That file is then left as it is.
         delays: why the running container's volume or log is waiting for a plugin.
         execs: ids of its execs.
         secret_env: secret variables, which must be left out of the record on disk.
@@ -56,6 +57,7 @@ class Container:
         self.backoff: timedelta | None = None
         self.cancel_restart = asyncio.Event()
         self.removed = False
+        self.damage = ""
         self.task_over = False
         self.interrupted_by = ""
         self.stops_sidecars = False
@@ -101,7 +103,7 @@ class Container:
         record = replace(self.record, **fields)
         if record == self.record:
             return
-        if not self.removed:
+        if not (self.removed or self.damage):
             save(self.directory / records.FILE_NAME, records.encode(record), records.write)
         self.record = record
         changed, self._changed = self._changed, asyncio.Event()

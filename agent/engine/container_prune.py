@@ -27,7 +27,7 @@ async def prune(
     deleted, freed = [], 0
     for container in containers:
         record = container.record
-        if record.state.status not in _STOPPED or record.owner:
+        if record.state.status not in _STOPPED or record.owner or container.damage:
             continue
         if record.mounts and container.lock.locked():  # its start may wait for minutes
             continue

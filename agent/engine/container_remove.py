@@ -76,6 +76,8 @@ class ContainerRemover:
         )
 
     def _remove_volumes(self, container: Container) -> None:
+        if any(other.damage for other in self._registry):  # it may use them too
+            return
         for mount in container.record.mounts:
             if mount.type != "volume" or self.users_of(mount.name):
                 continue

@@ -26,7 +26,6 @@ from agent.engine import (
     container_update,
     monitor_files,
     names,
-    records,
     stats_and_top,
     task_containers,
 )
@@ -39,6 +38,7 @@ from agent.engine.container_queries import ContainerQueries
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.container_update import ContainerUpdate
+from agent.engine.damaged_records import load_containers
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
@@ -122,6 +122,7 @@ class Engine:
         self.runtime = runtime
         self.machine = settings.host_features.machine
         self.volumes = volumes
+        self.damaged_files = files.damaged
         self.seeder = Seeder(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
         self.run_directory = run
@@ -130,7 +131,13 @@ class Engine:
         self.events = EventBus(clock)
         self.registry = Registry(random.Random())  # noqa: S311 - names, not secrets
         self.networks = HostNetworks(
-            settings.networks, settings.instance, networking, self.registry, self.events, clock
+            settings.networks,
+            settings.instance,
+            networking,
+            self.registry,
+            self.events,
+            clock,
+            files.damaged,
         )
         links = Links(self.registry)
         self.network_endpoints = NetworkEndpoints(self.networks, networking, links)
@@ -229,16 +236,15 @@ class Engine:
         """Adopt the previous agent's containers, and remove incomplete ones."""
         directory = self._settings.directory
         await self.networks.restore()
-        read = self._directories.files.read
-        found = await asyncio.to_thread(lambda: list(records.load_all(directory, read)))
-        for container_directory, record in found:
-            if record is None or record.state.status == "removing":
+        found = await asyncio.to_thread(lambda: list(load_containers(self._directories)))
+        for container_directory, loaded in found:
+            if loaded is None:
                 _log.warning(
                     "removing incomplete container", directory=container_directory.name
                 )
                 await asyncio.to_thread(container_remove.delete_leftovers, container_directory)
                 continue
-            self._restore(self._directories.container(record))
+            self._restore(loaded)
         await asyncio.to_thread(
             container_remove.delete_orphan_bundles, self._settings.bundles, self.registry
         )
@@ -257,6 +263,9 @@ class Engine:
             async with turn:
                 try:
                     await self.lifecycle.adopt(container)
+                    if container.damage:  # a task that replaces it may use the same volumes
+                        await self.lifecycle.stop(container)
+                        container.change_state(status="dead", error=container.damage)
                     if container.state.running:
                         await self.execs.adopt(container)
                 except Exception:  # noqa: BLE001 it is logged
@@ -273,6 +282,8 @@ class Engine:
 
     def _restore(self, container: Container) -> None:
         self.registry.add(container)
+        if container.damage:
+            return
         if container.state.running:
             self._preparer.volumes.add_running(container.record)
         try:
@@ -346,6 +357,12 @@ class Engine:
 
     async def remove(self, text: str, *, force: bool = False, volumes: bool = False) -> None:
         await self.lifecycle.remove(self.find(text), force=force, volumes=volumes)
+
+    async def remove_task_containers(self) -> None:
+        """Stop and remove the containers of all tasks, for a host that has no worker."""
+        for container in (container for container in self.registry if container.record.owner):
+            await self.lifecycle.stop(container)
+            await self.lifecycle.remove(container, force=True)
 
     async def wait(self, text: str, condition: str = "not-running") -> int:
         return await self.lifecycle.wait(self.find(text), condition)

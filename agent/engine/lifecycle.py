@@ -76,6 +76,8 @@ class Lifecycle(TaskOwner):
     async def _start(self, container: Container) -> bool:
         async with container.lock:
             _check_exists(container)
+            if container.damage:
+                raise Conflict(f"container cannot be started: {container.damage}")
             if container.state.status == "paused":
                 raise Conflict("cannot start a paused container, try unpause instead")
             if container.state.status == "dead":

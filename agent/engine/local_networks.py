@@ -10,10 +10,10 @@ import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
+from shlex import quote
 from typing import Protocol
 
 import msgspec
-import structlog
 
 from agent.engine.container import Container
 from agent.engine.container_inspect import predefined_network_id
@@ -24,8 +24,11 @@ from agent.network.dns.upstream import is_address
 from agent.network.host_routes import HostRoutes
 from agent.network.local_networks import LocalNetwork, Pool, interface_type
 from shoal.common.clock import Clock
+from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.common.random_values import new_hex_id
+from shoal.model.api.host_problems import Remedy
 from shoal.model.assignment import Assignments, MeshPart
 from shoal.model.errors import (
     AlreadyExists,
@@ -45,8 +48,6 @@ from shoal.model.validate.local_network import (
     check_local_network,
 )
 from shoal.model.validate.macvlan_ipvlan import parent_of
-
-_log = structlog.get_logger(__name__)
 
 GATEWAY_NETWORK = "docker_gwbridge"
 DRIVERS = {"bridge": "bridge", "host": "host", "none": "null", GATEWAY_NETWORK: "bridge"}
@@ -97,7 +98,9 @@ class HostNetworks:
         containers: Iterable[Container],
         events: EventBus,
         clock: Clock,
+        damaged: DamagedFiles | None = None,
     ) -> None:
+        self._damaged = damaged or DamagedFiles(directory, directory)
         self._directory = directory
         self._networking = networking
         self.containers = containers
@@ -120,7 +123,7 @@ class HostNetworks:
 
     async def restore(self) -> None:
         """Read the networks from disk and set them up. Call before adopting containers."""
-        for user_network in await asyncio.to_thread(_load, self._directory):
+        for user_network in await asyncio.to_thread(_load, self._directory, self._damaged):
             self._user_networks[user_network.id] = user_network
         await self._apply()
 
@@ -362,14 +365,22 @@ def _save(directory: Path, user_network: UserNetwork) -> None:
     replace_file(file, msgspec.json.encode(user_network))
 
 
-def _load(directory: Path) -> list[UserNetwork]:
+def _load(directory: Path, damaged: DamagedFiles) -> list[UserNetwork]:
     found = []
     for new_file in directory.rglob("*.new"):
         with contextlib.suppress(OSError):
             new_file.unlink()
     for file in sorted(directory.rglob("*.json")):
         try:
-            found.append(msgspec.json.decode(file.read_bytes(), type=UserNetwork))
-        except (OSError, msgspec.DecodeError) as error:
-            _log.warning("network cannot be read", file=file.name, reason=str(error))
+            found.append(read_json(file, UserNetwork))
+            damaged.intact(file)
+        except DamagedFile as damage:
+            effect = (
+                f"The local network {file.stem[:12]} is missing; its containers cannot start."
+            )
+            again = Remedy(
+                label="Create the network and its containers again, then delete the file",
+                command=f"sudo rm -r {quote(str(file))}",
+            )
+            damaged.report(damage, effect, (again,))
     return found

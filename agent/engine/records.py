@@ -2,13 +2,15 @@
 
 Each container has a file `container.json`. Each change appends a line, and the last complete
 line counts: a start changes the record three times, and on some file systems a new file per
-change took longer than all the agent's other work. Records hold no cluster secrets: those are
-mounted files. `container` writes records, `engine` reads them when the agent starts.
+change took longer than all the agent's other work. A spare copy gets the same lines.
+
+Records hold no cluster secrets: those are mounted files.
+`container` writes records, and `damaged_records` reads them.
 """
 
+import contextlib
 import errno
 import os
-from collections.abc import Callable, Iterator
 from datetime import datetime
 from io import FileIO
 from pathlib import Path
@@ -18,6 +20,7 @@ import msgspec
 from msgspec import field
 
 from agent.network.desired_state import BRIDGE, Attachment, Endpoint, Interface, NetworkName
+from shoal.common.linux.checked_reads import delete_damaged, spare_of
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.container import (
     ContainerConfig,
@@ -217,7 +220,24 @@ def encode(record: Record) -> bytes:
 
 
 def write(name: Path, line: bytes) -> None:
-    """Append a line to a record file, or start a new file if it is too large."""
+    """Write a line to a record file, and to its spare copy if the disk has room."""
+    _write(name, line)
+    try:
+        _write(spare_of(name), line)
+    except OSError:
+        with contextlib.suppress(OSError):
+            delete_damaged(spare_of(name))  # an outdated spare is worse than none
+
+
+def replace_spare(name: Path, content: bytes) -> None:
+    """Give a record file a new spare copy, if the disk has room."""
+    with contextlib.suppress(OSError):
+        delete_damaged(spare_of(name))
+        replace_file(spare_of(name), content, sync="none")
+
+
+def _write(name: Path, line: bytes) -> None:
+    """Append a line to a file, or start a new file if it is too large."""
     with open(name, "ab", buffering=0, opener=_open_private) as file:
         size = file.tell()
         if size <= _MAX_FILE_SIZE:
@@ -235,19 +255,6 @@ def _append(file: FileIO, size: int, data: bytes) -> None:
     if (written := file.write(data)) != len(data):
         file.truncate(size)
         raise OSError(errno.ENOSPC, f"only {written} of {len(data)} bytes could be written")
-
-
-def load_all(
-    directory: Path, content: Callable[[Path], bytes] = Path.read_bytes
-) -> Iterator[tuple[Path, Record | None]]:
-    """Yield each container's directory and record; None if it is unreadable."""
-    if not directory.is_dir():
-        return
-    for path in sorted(directory.iterdir()):
-        try:
-            yield path, read(content(path / FILE_NAME))
-        except (OSError, msgspec.DecodeError):
-            yield path, None
 
 
 def read(data: bytes) -> Record:

@@ -60,7 +60,8 @@ class ReplicatedVolumes:
     async def hold(self, name: str, labels: Mapping[str, str]) -> None:
         if self._volumes.is_replicated(name):
             return
-        if self.is_in_use(name) or self._jobs.get(name):
+        is_damaged = (self._volumes.directory / name).is_file()  # its users have the right data
+        if (self.is_in_use(name) or self._jobs.get(name)) and not is_damaged:
             raise conversions.name_taken(name)
         async with self.changing(name, "it is being created"):
             await _in_thread(conversions.hold, self._volumes, name, labels, self._clock.now())

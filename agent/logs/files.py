@@ -17,6 +17,7 @@ from msgspec import Struct
 
 from agent.logs.compressed import CompressedFile
 from agent.logs.lines import TIME_BYTES
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 
 LOG = "log"
 CUT = "cut"
@@ -111,11 +112,16 @@ class OpenLog:
     def _truncated_streams(self) -> set[str]:
         """Return the streams whose first line has lost its beginning by rotation."""
         try:
-            inode, *streams = (self._directory / CUT).read_text().split()
-        except FileNotFoundError:
+            inode, streams = read_checked(self._directory / CUT, _parse_cut)
+        except (FileNotFoundError, DamagedFile):  # then a partial first line is shown
             return set()
         oldest = self._files[0].file.inode if self._files else 0
-        return set(streams) if int(inode) == oldest else set()
+        return streams if inode == oldest else set()
+
+
+def _parse_cut(content: bytes) -> tuple[int, set[str]]:
+    inode, *streams = content.decode().split()
+    return int(inode), set(streams)
 
 
 def rotated_files(directory: Path) -> list[tuple[int, Path]]:

@@ -4,18 +4,19 @@
 """
 
 import base64
+import os
 from collections.abc import Mapping
 
 import msgspec
-import structlog
 
 from agent.disk.tree_removal import remove_tree
 from agent.network.encryption.wireguard import new_private_key, public_key
 from shoal.common.host.config import HostConfig
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.mesh_file import mesh_directory
+from shoal.common.linux.checked_reads import DamagedFile, read_checked, read_json
 from shoal.common.linux.synced_files import replace_file, sync_directory
-
-_log = structlog.get_logger(__name__)
+from shoal.model.api.host_problems import Remedy
 
 
 class MeshFiles:
@@ -23,6 +24,7 @@ class MeshFiles:
 
     def __init__(self, config: HostConfig) -> None:
         self._directory = mesh_directory(config)
+        self._damaged = DamagedFiles(config.state, config.run)
         self.key_path = self._directory / "private-key"
         self._endpoints = self._directory / "endpoints.json"
         self._removal = self._directory / "removed"
@@ -33,16 +35,17 @@ class MeshFiles:
     def load_key(self) -> str | None:
         """Return the private key; None if its file is missing or damaged."""
         try:
-            key = base64.b64encode(base64.b64decode(self.key_path.read_bytes())).decode()
-            public_key(key)
-        except (FileNotFoundError, ValueError):
+            return read_checked(self.key_path, _parse_key)
+        except (FileNotFoundError, DamagedFile):
             return None
-        return key
 
     def load_or_create_key(self) -> str:
         """Return the private key; a new one is on disk when this returns."""
         key = self.load_key()
         if key is None:
+            if os.path.lexists(self.key_path):
+                damage = DamagedFile(self.key_path, "it is not a WireGuard key")
+                self._damaged.set_aside(damage, "The host has made a new key to join with.")
             key = new_private_key()
             self._directory.mkdir(mode=0o700, exist_ok=True)
             replace_file(self.key_path, f"{key}\n".encode())
@@ -52,11 +55,11 @@ class MeshFiles:
     def load_endpoints(self) -> dict[str, str]:
         """Return the endpoints that last worked, by public key."""
         try:
-            return msgspec.json.decode(self._endpoints.read_bytes(), type=dict[str, str])
+            return read_json(self._endpoints, dict[str, str])
         except FileNotFoundError:
             return {}
-        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            _log.warning("damaged file ignored", path=str(self._endpoints), reason=str(error))
+        except DamagedFile as damage:
+            self._damaged.discard(damage)
             return {}
 
     def save_endpoints(self, endpoints: Mapping[str, str]) -> None:
@@ -65,9 +68,17 @@ class MeshFiles:
     def load_removal(self) -> str:
         """Return why the cluster removed this node; "" if it is a member."""
         try:
-            return self._removal.read_text(errors="replace")
+            return read_checked(self._removal, _parse_reason)
         except FileNotFoundError:
             return ""
+        except DamagedFile as damage:
+            effect = "It says why the cluster removed this node, so the node stays out."
+            leave = Remedy(
+                label="Leave the cluster, which removes the node's tasks and keeps its volumes",
+                command="docker swarm leave --force",
+            )
+            self._damaged.report(damage, effect, (leave,))
+            return f"this node was removed from its cluster ({damage})"
 
     def save_removal(self, reason: str) -> None:
         """Save why the cluster removed this node; "" makes it a member again."""
@@ -79,3 +90,15 @@ class MeshFiles:
     def remove(self) -> None:
         """Delete all files of the mesh. Idempotent."""
         remove_tree(self._directory)
+
+
+def _parse_key(content: bytes) -> str:
+    key = base64.b64encode(base64.b64decode(content)).decode()
+    public_key(key)
+    return key
+
+
+def _parse_reason(content: bytes) -> str:
+    if not (reason := content.decode()) or "\0" in reason:
+        raise ValueError("it is not a sentence")
+    return reason

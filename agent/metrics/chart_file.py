@@ -15,9 +15,13 @@ from io import FileIO
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from agent.metrics.readings import HOST
+from shoal.common.linux.checked_reads import DamagedFile, check_start, delete_damaged
 from shoal.model.api.charts import KEPT_MINUTES, ChartQuery, Minutes, Usage
+
+_log = structlog.get_logger(__name__)
 
 FILE_BYTES = 10**7
 _SLOT_BYTES = FILE_BYTES // KEPT_MINUTES
@@ -35,6 +39,13 @@ class ChartFile:
 
     def reserve(self) -> None:
         """Preallocate the file, so that recording continues on a full disk."""
+        try:
+            check_start(self._path)
+        except DamagedFile as damage:
+            _log.warning(
+                "damaged charts are deleted", path=str(self._path), reason=damage.cause
+            )
+            delete_damaged(self._path)
         with self._open() as file:
             if shutil.disk_usage(self._path).free > 2 * FILE_BYTES:  # never fill the disk
                 os.posix_fallocate(file.fileno(), 0, FILE_BYTES)

@@ -13,6 +13,9 @@ from agent.network.host_routes import read_host_routes
 from agent.network.link_plan import kernel_names
 from agent.network.netlink import rtnetlink as rt
 from agent.network.netlink.channel import Channel
+from shoal.common.cluster.vital_files import parse_bridge_subnet
+from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.formats.addresses import AnyNetwork
 from shoal.model.subnet_conflicts import find_avoiding_routes
@@ -22,12 +25,21 @@ _ALTERNATIVES = (*(f"172.{number}.0.0/16" for number in range(28, 16, -1)), "192
 _FILE = "bridge-subnet"
 
 
-def load_or_choose(state: Path, prefix: str, *, fresh: bool) -> str:
+def load_or_choose(state: Path, prefix: str, *, fresh: bool, run: Path | None = None) -> str:
     """Load or choose the subnet of `bridge`; only `fresh` hosts check for overlap."""
     file = state / _FILE
-    with contextlib.suppress(FileNotFoundError):
-        return file.read_text().strip()
-    chosen = choose_subnet(_reachable_subnets(prefix)) if fresh else DEFAULT_SUBNET
+    try:
+        return read_checked(file, parse_bridge_subnet)
+    except FileNotFoundError:
+        chosen = choose_subnet(_reachable_subnets(prefix)) if fresh else DEFAULT_SUBNET
+    except DamagedFile as damage:
+        chosen = choose_subnet(_reachable_subnets(prefix))
+        effect = (
+            f"The network `bridge` now has the subnet {chosen}. Restart running containers"
+            " whose IP address is outside of it."
+        )
+        if not DamagedFiles(state, run or state).set_aside(damage, effect):
+            return chosen
     state.mkdir(parents=True, exist_ok=True)
     replace_file(file, f"{chosen}\n".encode(), 0o644)
     return chosen

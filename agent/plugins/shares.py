@@ -14,7 +14,6 @@ from shlex import quote
 from weakref import WeakValueDictionary
 
 import msgspec
-import structlog
 
 from agent.disk import state_files
 from agent.plugins.declared_shares import AUTOMOUNT, Share, declared_shares
@@ -23,16 +22,20 @@ from agent.plugins.remote_mounts import RemoteMounts, is_remote_filesystem
 from agent.task_delays import mount_deadline
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.clock import monotonic
+from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.linux.mountinfo import Mount, mount_containing
+from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import Conflict, NotFound, Unavailable
 from shoal.model.volumes.data_mounts import is_data_path
 from shoal.model.volumes.shares import FORGET_COMMAND, WAITS_FOR_SHARE
 
-_log = structlog.get_logger(__name__)
-
 _POLL_SECONDS = 1.0
 _AUTOMOUNT_SECONDS = 10.0
 """The pause after a failed automount. systemd gives up for good after five in ten seconds."""
+_UNKNOWN_SHARES = (
+    "It lists the network shares that containers have used. Any missing or empty directory may"
+    " be one that is not mounted, so containers that bind such a directory wait."
+)
 _DISCONNECTED = (errno.ENOTCONN, errno.ESTALE, errno.EHOSTDOWN)
 
 
@@ -84,19 +87,28 @@ class Shares:
         self._children = children
         self._remote_mounts = remote_mounts
         self._etc = etc
+        self._damage = ""
         self._seen = self._read()
         self._writing = asyncio.Lock()
         self._probing = WeakValueDictionary[Path, asyncio.Lock]()
         self._failed_automounts: dict[Path, tuple[float, str]] = {}
 
     def _read(self) -> dict[Path, str]:
+        self._damage = ""
         try:
-            pairs = msgspec.json.decode(self._files.read(self._file), type=dict[str, str])
+            parse = partial(msgspec.json.decode, type=dict[str, str])
+            pairs = self._files.read_checked(self._file, parse)
         except FileNotFoundError:
             return {}
-        except (OSError, msgspec.MsgspecError) as error:
-            _log.error("list of shares is unreadable", path=str(self._file), reason=str(error))
+        except DamagedFile as damage:
+            self._damage = str(damage)
+            mount = Remedy(
+                label="Mount all network shares, then delete the file",
+                command=f"sudo rm -r {quote(str(self._file))}",
+            )
+            self._files.damaged.report(damage, _UNKNOWN_SHARES, (mount,))
             return {}
+        self._files.damaged.intact(self._file)
         return {Path(point): filesystem for point, filesystem in pairs.items()}
 
     async def check(self, paths: Iterable[BoundPath]) -> None:
@@ -106,14 +118,27 @@ class Shares:
             ShareNotMounted: a share is missing or disconnected.
             Unavailable: an automount hangs.
         """
+        if self._damage:
+            since = self._seen
+            self._seen = self._read() | since
+            if since:
+                await self._write()
         for bound in paths:
             found = await self._find(bound)
             if found.holder is not None and not _may_provide(bound, found.holder.mount_point):
                 found = await self._probed(bound, found, found.holder)
             if (share := found.missing) is not None:
                 raise ShareNotMounted(bound, share, self._cause(bound, share))
+            if self._damage and await self._may_be_share(found):
+                cause = f"may not be mounted: {self._damage}. For the remedy, run: shoal doctor"
+                raise ShareNotMounted(bound, Share(found.real, ""), cause)
             for point in found.automounts:
                 await self._trigger(bound, point)
+
+    async def _may_be_share(self, found: _Finding) -> bool:
+        if found.holder is not None or not self._can_be_share(found.real):
+            return False
+        return await run_in_dedicated_thread(partial(_is_missing_or_empty, found.real))
 
     async def wait(self, lack: ShareNotMounted) -> None:
         """Return when the share is mounted, or is missing for another reason."""
@@ -163,6 +188,8 @@ class Shares:
         return is_data_path(str(point)) and not is_own and str(point).isprintable()
 
     async def _write(self) -> None:
+        if self._damage:  # a new list would lack the shares that are not mounted now
+            return
         async with self._writing:
             content = msgspec.json.encode({str(at): kind for at, kind in self._seen.items()})
             await asyncio.to_thread(self._files.keep, self._file, content, state_files.replace)
@@ -239,6 +266,10 @@ def _finding(bound: BoundPath, expected: Sequence[Share], remote: RemoteMounts) 
         if (top := mount_containing(point, remote.table)) and top.filesystem == AUTOMOUNT
     ]
     return _Finding(real, remote.holder(bound.path), first, automounts)
+
+
+def _is_missing_or_empty(path: Path) -> bool:
+    return not any(path.iterdir()) if path.is_dir() else not path.exists()
 
 
 def _needs(bound: BoundPath, real: Path, share: Share) -> bool:

@@ -22,8 +22,10 @@ from agent.plugins.registry import PluginRegistry
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from shoal.common.aio.background import TaskOwner
 from shoal.common.clock import monotonic
+from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import ClusterError
+from shoal.model.api.host_problems import Remedy
+from shoal.model.errors import ClusterError, Unavailable
 
 _log = structlog.get_logger(__name__)
 
@@ -95,18 +97,32 @@ class VolumeSurvey(TaskOwner):
 
     def _load(self) -> dict[str, set[str]]:
         try:
-            return msgspec.json.decode(self._files.read(self._file), type=dict[str, set[str]])
+            parse = partial(msgspec.json.decode, type=dict[str, set[str]])
+            return self._files.read_checked(self._file, parse)
         except FileNotFoundError:
             return {}
-        except (OSError, msgspec.MsgspecError) as error:
-            _log.warning("stored plugin volume lists are damaged", reason=str(error))
+        except DamagedFile as damage:
+            effect = (
+                "Until each volume plugin has listed its volumes again, no new volume is"
+                " created for a container while one of them does not respond."
+            )
+            start = Remedy(label="Start the volume plugins", command="docker volume ls")
+            self._files.damaged.set_aside(damage, effect, (start,))
             return {}
+
+    def _is_unknown(self, plugin: str) -> bool:
+        """Whether the plugin's last list was lost, and it has not sent another."""
+        is_listed = self._histories[plugin].is_listed
+        return not is_listed and self._files.damaged.is_reported(self._file)
 
     def _save(self) -> None:
         names = {plugin: set(history.volumes) for plugin, history in self._histories.items()}
         if names != self._saved:
             self._files.keep(self._file, msgspec.json.encode(names), state_files.replace)
             self._saved = names
+        plugins = self._registry.names(VOLUME_DRIVER)
+        if all(p in self._histories and self._histories[p].is_listed for p in plugins):
+            self._files.damaged.repaired(self._file)
 
     def resume(self) -> None:
         """Refresh the volume lists of the plugins that an earlier agent used."""
@@ -167,7 +183,14 @@ class VolumeSurvey(TaskOwner):
         for plugin, reply in replies.items():
             if name in reply.volumes:
                 return plugin, reply.volumes[name]
-        for reason in (reply.failure for reply in replies.values() if reply.failure):
+        for plugin, reason in (
+            (p, reply.failure) for p, reply in replies.items() if reply.failure
+        ):
+            if self._is_unknown(plugin):
+                raise Unavailable(
+                    f"plugin {plugin} may have volume {name}: {reason}, and {self._file} is"
+                    " damaged"
+                )
             _log.warning("assuming that no plugin has the volume", volume=name, reason=reason)
         return None
 

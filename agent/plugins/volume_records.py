@@ -3,21 +3,20 @@
 import asyncio
 import hashlib
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from weakref import WeakValueDictionary
 
 import msgspec
-import structlog
 from typing_extensions import override
 
 from agent.disk import state_files
 from agent.disk.state_files import StateFiles
 from agent.volumes.local_driver import Volumes
 from agent.volumes.records import Volume
+from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.volumes.local_volumes import is_on_local_disk
-
-_log = structlog.get_logger(__name__)
 
 
 class Reference(msgspec.Struct, frozen=True):
@@ -117,8 +116,14 @@ class VolumeRecords:
         return self._directory / f"{hashlib.sha256(name.encode()).hexdigest()}.json"
 
     def _load(self) -> Iterator[PluginVolume]:
-        for file in self._directory.glob("*.json"):
+        for file in list(self._directory.glob("*.json")):
             try:
-                yield msgspec.json.decode(self._files.read(file), type=PluginVolume)
-            except (OSError, msgspec.MsgspecError) as error:
-                _log.warning("record of a volume is damaged", file=str(file), reason=str(error))
+                yield self._files.read_checked(
+                    file, partial(msgspec.json.decode, type=PluginVolume)
+                )
+            except DamagedFile as damage:
+                effect = (
+                    "The node has lost the labels and options of a plugin's volume. The plugin"
+                    " still has the volume and its data."
+                )
+                self._files.damaged.set_aside(damage, effect)

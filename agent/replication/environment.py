@@ -11,6 +11,7 @@ from agent.replication.qemu.data_path import QemuDataPath
 from agent.replication.state_store import DiskStateStore
 from agent.volumes.replication_interface import VolumeHost
 from shoal.common.host.config import HostConfig
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.ports import REPLICATION_PORTS
 from shoal.common.pki.identity import Identity
 from shoal.common.random_values import SystemIds
@@ -31,7 +32,9 @@ def real_environment(
             cgroup=f"{config.cgroup_parent}/volumes",
             ports=REPLICATION_PORTS,
         ),
-        states=DiskStateStore(config.host.replicated_volumes / "states"),
+        states=DiskStateStore(
+            config.host.replicated_volumes / "states", DamagedFiles(config.state, config.run)
+        ),
         peers=AgentPeers(host, identity),
         host=volumes,
         ids=SystemIds(),

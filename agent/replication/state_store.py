@@ -14,20 +14,30 @@ import msgspec
 import structlog
 
 from agent.replication.saved_state import SavedState
+from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_checked
 from shoal.common.linux.synced_files import sync_directory
+from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import Internal
 
 _log = structlog.get_logger(__name__)
 
 _SUFFIXES = (".1", ".2")
 _BLOCK = 4096
+_EFFECT = (
+    "The node keeps its copy of that replicated volume, but does not use it until a manager"
+    " sends the volume's record."
+)
+_RECONNECT = Remedy(label="Check that the node reaches a manager", command="shoal doctor")
 
 
 class DiskStateStore:
     """The `StateStore` of a real node: the files `<uid>.1` and `<uid>.2` in a directory."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, damaged: DamagedFiles | None = None) -> None:
         self._directory = directory
+        self._damaged = damaged or DamagedFiles(directory, directory)
+        self._lost: set[str] = set()
 
     async def load(self) -> list[SavedState]:
         try:
@@ -54,28 +64,47 @@ class DiskStateStore:
         states = []
         for uid in sorted({file.stem for file in self._directory.glob("*.[12]")}):
             files = self._files(uid)
-            first, second = map(_read, files)
+            first, second = map(self._read, files)
             if (state := first or second) is None:
-                _log.error("the saved state of a replicated volume is damaged", uid=uid)
+                self._lost.add(uid)
+                for file in filter(os.path.lexists, files):
+                    damage = DamagedFile(file, "it has no valid state")
+                    self._damaged.report(damage, _EFFECT, (_RECONNECT,))
                 continue
             states.append(state)
             if first != second:  # else the next damaged write would undo this state
                 try:
-                    _overwrite(files[1 if first else 0], _encode(state))
+                    _repair(files[1 if first else 0], _encode(state))
                 except OSError as error:
                     _log.error("saved state not repaired", uid=uid, reason=str(error))
         return states
+
+    def _read(self, file: Path) -> SavedState | None:
+        """Return the state in a file; None if that is missing or damaged."""
+        try:
+            return read_checked(file, _decode)
+        except FileNotFoundError:
+            return None
+        except DamagedFile as damage:
+            _log.warning("saved state is damaged", path=str(file), reason=damage.cause)
+            return None
 
     def _save(self, state: SavedState) -> None:
         if not self._directory.is_dir():
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             sync_directory(self._directory.parent)
-        for file in self._files(state.record.uid):
-            _overwrite(file, _encode(state))
+        uid = state.record.uid
+        for file in self._files(uid):
+            if uid in self._lost:
+                _repair(file, _encode(state))
+                self._damaged.intact(file)
+            else:
+                _overwrite(file, _encode(state))
+        self._lost.discard(uid)
 
     def _remove(self, uid: str) -> None:
         for file in self._files(uid):
-            file.unlink(missing_ok=True)
+            delete_damaged(file)
         if self._directory.is_dir():
             sync_directory(self._directory)
 
@@ -85,15 +114,20 @@ def _encode(state: SavedState) -> bytes:
     return b"%08x %s\n" % (zlib.crc32(content), content)
 
 
-def _read(file: Path) -> SavedState | None:
-    """Return the state in a file; None if that is missing or damaged."""
-    try:
-        checksum, _, content = file.read_bytes().partition(b"\n")[0].partition(b" ")
-    except FileNotFoundError:
-        return None
+def _decode(line: bytes) -> SavedState:
+    checksum, _, content = line.partition(b"\n")[0].partition(b" ")
     if not content or checksum != b"%08x" % zlib.crc32(content):
-        return None
+        raise ValueError("wrong checksum")
     return msgspec.json.decode(content, type=SavedState)
+
+
+def _repair(file: Path, content: bytes) -> None:
+    """Overwrite a file, or replace it if the disk cannot read it."""
+    try:
+        read_checked(file, bytes)
+    except (FileNotFoundError, DamagedFile):
+        delete_damaged(file)
+    _overwrite(file, content)
 
 
 def _overwrite(file: Path, content: bytes) -> None:

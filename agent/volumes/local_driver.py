@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes import placeholders, sources
 from agent.volumes.child_calls import ChildCalls
+from agent.volumes.damaged_records import UnreadVolume, VolumeFiles
 from agent.volumes.records import (
     ANONYMOUS,
     ReplicatedVolume,
@@ -28,13 +29,12 @@ from agent.volumes.records import (
     check_volume,
     delete_mark,
     delete_record,
-    read_marks,
-    read_record,
-    read_records,
+    rewrite_record,
     write_mark,
     write_record,
 )
 from shoal.common.clock import Clock
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.mountinfo import is_mounted
 from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory
@@ -68,16 +68,19 @@ class Volumes:
         created: called, in any thread, after `ensure` or a plugin has added a named volume.
     """
 
-    def __init__(self, directory: Path, clock: Clock) -> None:
+    def __init__(
+        self, directory: Path, clock: Clock, damaged: DamagedFiles | None = None
+    ) -> None:
         self.directory = directory
+        self._files = VolumeFiles(directory, damaged or DamagedFiles(directory, directory))
         self._clock = clock
         self._lock = threading.Lock()  # held only while a volume is created or removed
         self._claims: dict[str, set[str]] = {}
         remove_tree_if_possible(directory / STAGING)
-        self._volumes = {volume.name: volume for volume in read_records(directory)}
+        self._volumes: dict[str, Volume] = {}
+        self.outdated: dict[str, OutdatedVolume] = {}
         for entry in directory.glob("[!.]*"):
-            if (placeholder := placeholders.read(entry)) is not None:
-                self._volumes[entry.name] = self._unmounted(entry.name, placeholder)
+            self._load(entry.name)
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
         self.children = ChildCalls()
@@ -86,7 +89,6 @@ class Volumes:
         self._changes = 0
         self._reported = (-1, VolumeReport(), tuple[str, ...]())
         self.assigned = AssignedVolumes()
-        self.outdated = {mark.name: mark for mark in read_marks(directory, self._volumes)}
         self._half_removed = list(directory.glob(f"{_REMOVED}*"))  # left by a crash
 
     @property
@@ -131,6 +133,7 @@ class Volumes:
                 return  # there is no data to keep
             self.outdated[mark.name] = mark
             write_mark(self.directory / mark.name, mark)
+            self._files.mark_is_intact(mark.name)
         except OSError as error:  # the managers' record still keeps tasks away
             _log.warning("outdated volume not marked", volume=mark.name, reason=str(error))
 
@@ -185,6 +188,10 @@ class Volumes:
     def is_replicated(self, name: str) -> bool:
         return isinstance(self._volumes.get(name), ReplicatedVolume)
 
+    def is_unread(self, name: str) -> bool:
+        """Whether a volume's record is damaged."""
+        return isinstance(self._volumes.get(name), UnreadVolume)
+
     def mount_of(self, name: str) -> Path | None:
         """Return the root of a replicated volume's file system, if it is mounted here."""
         volume = self._volumes.get(name)
@@ -207,6 +214,8 @@ class Volumes:
 
     def why_closed(self, name: str) -> str:
         """Return why nothing new may use a volume, or ""."""
+        if isinstance(volume := self._volumes.get(name), UnreadVolume) and volume.closed:
+            return volume.closed
         if name in self.changing or not (self.is_replicated(name) or self._is_expected(name)):
             return self.changing.get(name, "")
         unmounted = "it is not mounted on this node" if self.mount_of(name) is None else ""
@@ -217,7 +226,8 @@ class Volumes:
 
     def check_open(self, name: str) -> None:
         if reason := self.why_closed(name):
-            raise Unavailable(f"replicated volume {name} cannot be used: {reason}")
+            kind = "" if self.is_unread(name) else "replicated "
+            raise Unavailable(f"{kind}volume {name} cannot be used: {reason}")
 
     @contextlib.contextmanager
     def reloading(self, name: str) -> Iterator[Volume | None]:
@@ -225,17 +235,21 @@ class Volumes:
         with self._lock:
             before = self._volumes.get(name)
             yield before
-            if (placeholder := placeholders.read(self.directory / name)) is not None:
-                if not isinstance(before, ReplicatedVolume):
-                    self._volumes[name] = self._unmounted(name, placeholder)
-                    self.outdated.pop(name, None)
-            elif (volume := read_record(self.directory / name)) is not None:
-                self._volumes[name] = volume
-                self.outdated |= {m.name: m for m in read_marks(self.directory, [name])}
-            else:
-                self._volumes.pop(name, None)
+            self._load(name)
             self._changes += 1
             sync_directory(self.directory)
+
+    def _load(self, name: str) -> None:
+        if (placeholder := placeholders.read(self.directory / name)) is not None:
+            if not self.is_replicated(name):
+                self._volumes[name] = self._unmounted(name, placeholder)
+                self.outdated.pop(name, None)
+        elif (volume := self._files.volume(name)) is not None:
+            self._volumes[name] = volume
+            if (mark := self._files.mark(name)) is not None:
+                self.outdated[name] = mark
+        else:
+            self._volumes.pop(name, None)
 
     def _unmounted(self, name: str, placeholder: placeholders.Placeholder) -> ReplicatedVolume:
         return ReplicatedVolume(
@@ -259,7 +273,8 @@ class Volumes:
         Without a name, create an anonymous one.
 
         `claimed_by` is the id of a container that is being created and will use the volume. The
-        claim protects the volume from removal until `release`.
+        claim protects the volume from removal until `release`. Without one, a damaged record is
+        written again.
         """
         labels = dict(labels or {})
         if not name:
@@ -273,9 +288,28 @@ class Volumes:
                 self._changes += 1
                 if ANONYMOUS not in labels:
                     self.created()
+            elif self.is_unread(name) and not claimed_by:
+                self._repair(name, driver, labels, options or {})
             if claimed_by:
                 self._claims.setdefault(claimed_by, set()).add(name)
             return self._volumes[name]
+
+    def _repair(
+        self, name: str, driver: str, labels: Mapping[str, str], options: Mapping[str, str]
+    ) -> None:
+        check_volume(name, driver, options)
+        unread = self._volumes[name]
+        volume = Volume(
+            name=name,
+            created_at=unread.created_at,
+            mountpoint=unread.mountpoint,
+            labels=labels,
+            options=dict(options),
+        )
+        rewrite_record(self.directory / name, volume)
+        self._volumes[name] = volume
+        self._changes += 1
+        self._files.record_is_intact(name)
 
     def claim(self, name: str, container: str) -> None:
         """Protect a volume until `release`, for a container that is being created."""

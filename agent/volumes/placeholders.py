@@ -12,6 +12,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import write_synced
 
 _log = structlog.get_logger(__name__)
@@ -39,7 +40,7 @@ def read(entry: Path) -> Placeholder | None:
     if not entry.is_file() or entry.stat().st_size > _MAX_BYTES:  # such as a user's archive
         return None
     try:
-        return msgspec.json.decode(entry.read_bytes(), type=Placeholder)
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        _log.warning("file is not a volume", path=str(entry), reason=str(error))
+        return read_json(entry, Placeholder)
+    except DamagedFile as damage:
+        _log.warning("file is not a volume", path=str(entry), reason=damage.cause)
         return None

@@ -1,12 +1,13 @@
 """A volume's record: its fields, what is valid in them, and its files on this host."""
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
 
 import msgspec
 
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import OutdatedVolume
@@ -90,38 +91,57 @@ def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
             )
 
 
-def read_records(directory: Path) -> Iterator[Volume]:
-    return filter(None, map(read_record, directory.iterdir() if directory.is_dir() else ()))
+def record_file(directory: Path) -> Path:
+    return directory / _RECORD
+
+
+def mark_file(directory: Path) -> Path:
+    return directory / _OUTDATED
 
 
 def read_record(directory: Path) -> Volume | None:
-    record = directory / _RECORD
-    # A power cut could leave an older version's record empty; the next use rewrites it.
-    if record.is_file() and (content := record.read_bytes()):
-        return msgspec.json.decode(content, type=Volume)
-    return None
+    """Return None if there is no record; raises DamagedFile."""
+    try:
+        volume = read_json(directory / _RECORD, Volume) if directory.is_dir() else None
+    except FileNotFoundError:
+        return None
+    if volume is not None and volume.name != directory.name:
+        raise DamagedFile(directory / _RECORD, "it has another volume's name")
+    return volume
 
 
 def write_record(directory: Path, volume: Volume) -> None:
     """Write the record of a new plain volume, which is not an outdated copy."""
     delete_mark(directory)
-    replace_file(directory / _RECORD, msgspec.json.encode(volume))
+    rewrite_record(directory, volume)
+
+
+def rewrite_record(directory: Path, volume: Volume) -> None:
+    _replace(directory / _RECORD, volume)
 
 
 def delete_record(directory: Path) -> None:
-    (directory / _RECORD).unlink(missing_ok=True)
+    delete_damaged(directory / _RECORD)
     delete_mark(directory)
 
 
 def write_mark(directory: Path, mark: OutdatedVolume) -> None:
-    replace_file(directory / _OUTDATED, msgspec.json.encode(mark))
+    _replace(directory / _OUTDATED, mark)
 
 
 def delete_mark(directory: Path) -> None:
-    (directory / _OUTDATED).unlink(missing_ok=True)
+    delete_damaged(directory / _OUTDATED)
 
 
-def read_marks(directory: Path, names: Iterable[str]) -> Iterator[OutdatedVolume]:
-    for name in names:
-        if (file := directory / name / _OUTDATED).is_file():
-            yield msgspec.json.decode(file.read_bytes(), type=OutdatedVolume)
+def read_mark(directory: Path) -> OutdatedVolume | None:
+    """Return None if there is no mark; raises DamagedFile."""
+    try:
+        return read_json(directory / _OUTDATED, OutdatedVolume) if directory.is_dir() else None
+    except FileNotFoundError:
+        return None
+
+
+def _replace(file: Path, content: msgspec.Struct) -> None:
+    if file.is_dir():
+        delete_damaged(file)
+    replace_file(file, msgspec.json.encode(content))

@@ -6,6 +6,7 @@ managers costs no quorum; secrets in etcd are encrypted anyway.
 """
 
 import asyncio
+from contextlib import suppress
 from pathlib import Path
 
 import structlog
@@ -18,6 +19,7 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import is_locked
+from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.api import docker_routes
 from shoal.model.spec.cluster import UnlockRequest
 
@@ -29,6 +31,8 @@ async def wait_for_unlock(config: HostConfig, files: ManagerFiles) -> None:
     if not is_locked(config):
         return
     opened = asyncio.Event()
+    with suppress(DamagedFile):  # it is reported, and users can put the file back
+        files.check_sealed_key()
 
     async def unlock(call: Call) -> web.StreamResponse:
         request = await call.body(UnlockRequest)

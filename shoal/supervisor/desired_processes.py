@@ -10,11 +10,18 @@ import contextlib
 from pathlib import Path
 
 import msgspec
+import structlog
 
 from shoal.common.host.supervisor_messages import Pids
+from shoal.common.linux.checked_reads import (
+    DamagedFile,
+    delete_damaged,
+    read_checked,
+    read_json,
+)
 from shoal.common.linux.synced_files import replace_file, staged_file
-from shoal.model.errors import FailedPrecondition
 
+_log = structlog.get_logger("shoal.supervisor")
 _BLOCK_BYTES = 4096
 
 
@@ -33,16 +40,20 @@ class DesiredProcesses(msgspec.Struct, frozen=True):
 
 
 def load_desired_processes(path: Path) -> DesiredProcesses:
-    """Load the record, or the default if it is missing; FailedPrecondition if it is damaged."""
+    """Load the record, or the default if it is missing or damaged.
+
+    Nothing is lost then: the agent starts the manager if its certificate has that role, and the
+    manager starts etcd.
+    """
     try:
-        return msgspec.json.decode(path.read_bytes(), type=DesiredProcesses)
+        return read_json(path, DesiredProcesses)
     except FileNotFoundError:
         return DesiredProcesses()
-    except msgspec.MsgspecError as error:
-        raise FailedPrecondition(
-            f"{path} is damaged ({error}): on a manager, restore it from a backup; on a"
-            " worker, delete it"
-        ) from error
+    except DamagedFile as damage:
+        _log.warning("damaged file is rebuilt", path=str(path), reason=damage.cause)
+        with contextlib.suppress(OSError):  # then it is replaced when the disk is writable
+            delete_damaged(path)
+        return DesiredProcesses()
 
 
 def save_desired_processes(path: Path, desired: DesiredProcesses) -> None:
@@ -53,8 +64,14 @@ def save_desired_processes(path: Path, desired: DesiredProcesses) -> None:
 
 def reserve_disk_space(path: Path) -> None:
     """Preallocate the file's next version, if the disk has room."""
+    staged = staged_file(path)
     with contextlib.suppress(OSError):
-        staged_file(path).write_bytes(bytes(_BLOCK_BYTES))
+        try:
+            read_checked(staged, bytes)
+        except DamagedFile:
+            delete_damaged(staged)
+    with contextlib.suppress(OSError):
+        staged.write_bytes(bytes(_BLOCK_BYTES))
 
 
 def save_pids(path: Path, pids: Pids) -> None:

@@ -126,7 +126,8 @@ def test_node_recovers_from_lock_and_damage_and_remembers_removal(hosts: MeshClu
     (key,) = re.findall(r"SWMKEY-\S+", locked)
 
     hosts.on_all("kill")
-    (mesh_files(hosts, "w1") / "membership.json").write_text("{")
+    for name in ("membership.json", "membership.json.spare"):
+        (mesh_files(hosts, "w1") / name).write_text("{")
     hosts.on_all("start")
     with pytest.raises(ClusterError, match="shoal node repair"):
         call(hosts, "w1", "GET", STATUS, HostMesh)

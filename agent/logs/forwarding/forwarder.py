@@ -21,6 +21,7 @@ from agent.logs.lines import LogLine, instant
 from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from shoal.common.aio.backoff import Backoff, RandomSource
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
@@ -67,8 +68,8 @@ class SavedPosition:
         self._is_removed = is_removed
         self._saving: asyncio.TimerHandle | None = None
         try:
-            self._position = msgspec.json.decode(self._file.read_bytes(), type=Position)
-        except (FileNotFoundError, msgspec.DecodeError):
+            self._position = read_json(self._file, Position)
+        except (FileNotFoundError, DamagedFile):  # then lines are sent twice, but none is lost
             self._position = Position()
         before = msgspec.structs.replace(self._position)
         self.was_sent = before.is_sent

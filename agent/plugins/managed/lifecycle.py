@@ -5,8 +5,11 @@ plugin is restarted whenever it exits.
 """
 
 import asyncio
+import os
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, suppress
+from functools import partial
+from shlex import quote
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -24,8 +27,10 @@ from agent.plugins.managed.record import Content, PluginRecord
 from agent.plugins.registry import Installed
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import monotonic
+from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.common.random_values import new_hex_id
+from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS
 from shoal.model.plugins import COPIED, REVISION, note, short_name
@@ -68,17 +73,33 @@ class ManagedPlugins:
 
     async def adopt(self) -> None:
         """Adopt a previous agent's plugins, restarting exited ones in the background."""
+        is_complete = True
         for directory in list(self._settings.state.glob("*")):
             try:
-                if not (directory / _RECORD).exists():
+                if not await asyncio.to_thread(os.path.lexists, directory / _RECORD):
                     await self._processes.erase(directory, self._settings.run / directory.name)
                     continue
-                content = self.host.files.read(directory / _RECORD)
-                await self._adopt(msgspec.json.decode(content, type=PluginRecord))
-            except (OSError, ClusterError, msgspec.MsgspecError) as error:
+                parse = partial(msgspec.json.decode, type=PluginRecord)
+                await self._adopt(self.host.files.read_checked(directory / _RECORD, parse))
+                self.host.files.damaged.intact(directory / _RECORD)
+            except DamagedFile as damage:
+                is_complete = False
+                self._report(damage)
+            except (OSError, ClusterError) as error:
                 _log.error("plugin not restored", directory=str(directory), reason=str(error))
         self._announce()
-        await self.contents.remove_unused()
+        if is_complete:
+            await self.contents.remove_unused()
+
+    def _report(self, damage: DamagedFile) -> None:
+        directory = damage.path.parent
+        again = Remedy(
+            label=f"Install the plugin again. Then delete the file; the next start of Shoal"
+            f" deletes {directory}, with any volume data that the plugin has kept there",
+            command=f"sudo rm -r {quote(str(damage.path))}",
+        )
+        effect = f"The plugin {directory.name[:12]} is not available. Its files are kept."
+        self.host.files.damaged.report(damage, effect, (again,))
 
     async def _adopt(self, record: PluginRecord) -> None:
         self._records[record.id] = record

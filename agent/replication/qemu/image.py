@@ -16,16 +16,23 @@ import struct
 import threading
 from pathlib import Path
 
+import structlog
+
 from agent.replication.data_path import CHUNK, MAX_SIZE, DataPathError, NoSpace
 from agent.replication.free_space import free_space
 from agent.replication.qemu import file_system, tree_comparison
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.error_text import printable
 from shoal.common.linux import libc
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_checked
 from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
+_log = structlog.get_logger(__name__)
+
 _SET_FLAGS, _NO_COPY_ON_WRITE = 0x40086602, 0x800000
+_SUPERBLOCK = struct.Struct("<4xI16xI28xH")  # blocks, log2 of their KiB, magic number
+_SUPERBLOCK_AT, _EXT4_MAGIC, _LARGEST_SHIFT = 1024, 0xEF53, 6
 _HASH_BYTES = 16
 _HASH_OF_HOLE = hashlib.sha256(bytes(CHUNK)).digest()[:_HASH_BYTES]
 
@@ -44,8 +51,20 @@ class Image:
         """Return the reserved bytes. Only the first call needs the disk, which may fail."""
         if self._reserved is None:
             exists = self._note.exists() and self.file.exists()
-            self._reserved = int(self._note.read_bytes()) if exists else 0
+            self._reserved = self._read_note() if exists else 0
         return self._reserved
+
+    def _read_note(self) -> int:
+        try:
+            return read_checked(self._note, _parse_size)
+        except DamagedFile as damage:
+            _log.warning("damaged file is rebuilt", path=str(self._note), reason=damage.cause)
+        size = _used_size(self.file)
+        _extend(self.file, 0, size)
+        if self._note.is_dir():
+            delete_damaged(self._note)
+        self._note_reserved(size)
+        return size
 
     def reserve(self, size: int) -> None:
         _check_size(size)
@@ -106,7 +125,7 @@ class Image:
 
     def remove(self) -> None:
         if self.directory.exists():
-            self._note.unlink(missing_ok=True)
+            delete_damaged(self._note)
             self._reserved = 0
             shutil.rmtree(self.directory)
             sync_directory(self.directory.parent)
@@ -149,6 +168,22 @@ class Image:
             self._note_reserved(size)
         self._staged.replace(self.file)
         self._note_reserved(size)
+
+
+def _parse_size(content: bytes) -> int:
+    if (size := int(content)) % CHUNK or not 0 < size <= MAX_SIZE:
+        raise ValueError("it is not a volume's size")
+    return size
+
+
+def _used_size(file: Path) -> int:
+    """Return the whole MiB that cover an image's file system and all that was written to it."""
+    with file.open("rb") as image:
+        superblock = os.pread(image.fileno(), _SUPERBLOCK.size, _SUPERBLOCK_AT)
+        ends = [end for _, end in tree_comparison.data_ranges(image.fileno(), 0, MAX_SIZE)]
+    blocks, shift, magic = _SUPERBLOCK.unpack(superblock.ljust(_SUPERBLOCK.size, b"\0"))
+    size = blocks * 1024 << shift if magic == _EXT4_MAGIC and shift <= _LARGEST_SHIFT else 0
+    return min(-(-max(size, CHUNK, *ends) // CHUNK) * CHUNK, MAX_SIZE)
 
 
 def _check_size(size: int) -> None:

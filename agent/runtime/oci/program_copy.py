@@ -10,6 +10,7 @@ from pathlib import Path
 
 import structlog
 
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_checked
 from shoal.common.linux.synced_files import replace_file
 
 _log = structlog.get_logger(__name__)
@@ -44,7 +45,11 @@ class ProgramCopy:
             raise OSError(errno.EACCES, "it is mounted with noexec", str(self._file))
 
     def _write(self, content: bytes) -> None:
-        if not self._file.exists() or self._file.read_bytes() != content:
-            self._file.parent.mkdir(mode=0o700, exist_ok=True)
-            # After a power cut, the next agent finds the difference.
-            replace_file(self._file, content, 0o755, sync="none")
+        try:
+            if read_checked(self._file, bytes) == content:
+                return
+        except (FileNotFoundError, DamagedFile):
+            delete_damaged(self._file)
+        self._file.parent.mkdir(mode=0o700, exist_ok=True)
+        # After a power cut, the next agent finds the difference.
+        replace_file(self._file, content, 0o755, sync="none")

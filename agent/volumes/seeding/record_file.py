@@ -17,6 +17,13 @@ from agent.disk.tree_removal import remove_tree_if_possible
 from agent.volumes.image_content import is_empty
 from agent.volumes.seeding.entries import Entry
 from agent.volumes.seeding.record import Record, Seed, Summary
+from shoal.common.linux.checked_reads import (
+    DamagedFile,
+    delete_damaged,
+    is_damage,
+    read_checked,
+    read_json,
+)
 from shoal.common.linux.synced_files import sync_directory
 
 _log = structlog.get_logger(__name__)
@@ -50,7 +57,9 @@ class RecordFile:
                 return msgspec.json.decode(file.readline(), type=Summary)
         except FileNotFoundError:
             return None
-        except msgspec.DecodeError as error:
+        except (ValueError, OSError) as error:
+            if isinstance(error, OSError) and not is_damage(error):
+                raise
             _log.warning("seed record is damaged", path=str(self._file), reason=str(error))
             return None
 
@@ -58,9 +67,8 @@ class RecordFile:
         if (summary := self.summary()) is None:
             return None
         try:
-            body = self._file.read_bytes().partition(b"\n")[2]
-            entries = msgspec.msgpack.decode(body, type=_Entries)
-        except msgspec.DecodeError as error:
+            entries = read_checked(self._file, _parse_entries)
+        except DamagedFile as error:
             _log.warning("seed record is damaged", path=str(self._file), reason=str(error))
             return None
         return Record(
@@ -83,9 +91,12 @@ class RecordFile:
         if (summary := self.summary()) is not None:
             return summary.applied
         try:
-            return msgspec.json.decode(self._origin.read_bytes(), type=Seed)
+            return read_json(self._origin, Seed)
         except FileNotFoundError:
             return None
+        except DamagedFile as damage:  # it still shows that the volume has been filled
+            _log.warning("seed record is damaged", path=str(self._origin), reason=damage.cause)
+            return Seed()
 
     def save_origin(self, seed: Seed) -> None:
         state_files.replace(self._origin, msgspec.json.encode(seed))
@@ -102,13 +113,17 @@ class RecordFile:
 
     def delete(self) -> None:
         self.delete_originals()
-        self._origin.unlink(missing_ok=True)
-        self._file.unlink(missing_ok=True)
+        delete_damaged(self._origin)
+        delete_damaged(self._file)
         sync_directory(self._file.parent)
 
     def _write(self, summary: Summary, body: bytes) -> None:
         state_files.replace(self._file, msgspec.json.encode(summary) + b"\n" + body)
         sync_directory(self._file.parent)
+
+
+def _parse_entries(content: bytes) -> _Entries:
+    return msgspec.msgpack.decode(content.partition(b"\n")[2], type=_Entries)
 
 
 def _encoded(entries: Mapping[str, T]) -> dict[bytes, T]:

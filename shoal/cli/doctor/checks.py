@@ -21,6 +21,7 @@ from shoal.cli.doctor import (
     replication,
     reported_problems,
     self_test,
+    state_files,
     storage,
     underlay,
 )
@@ -61,6 +62,7 @@ CHECKS = (
     Check("network", underlay.handshakes),
     Check("daemons", reported_problems.reported_problems),
     Check("state", storage.ownership),
+    Check("state", state_files.state_files),
     Check("disk", storage.space),
     Check("disk", storage.container_logs),
     Check("disk", storage.sync),

@@ -15,6 +15,7 @@ from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
 from shoal.cli.doctor.ports import with_chosen_ports
 from shoal.common.host.config import DEFAULT_FILE, load_config
+from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.errors import InvalidArgument
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
@@ -81,6 +82,8 @@ def run_check(check: Check, host: CheckedHost) -> list[Finding]:
     """Return the findings of a check. If the check itself fails, that is a finding."""
     try:
         return list(check.run(host))
+    except DamagedFile as damage:
+        return [problem(f"the check failed: {damage}", "see the findings about the state")]
     except OSError as error:
         return [
             problem(

@@ -25,6 +25,7 @@ from shoal.common.cluster.join_wire import DEFAULT_MANAGER_PORT, split_address
 from shoal.common.host.config import HostConfig
 from shoal.common.host.mesh_file import mesh_device
 from shoal.common.host.swarm_ports import BESIDE_SWARM, USUAL, beside_swarm, is_swarm_here
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json, spare_of
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import InvalidArgument, Unavailable
 
@@ -120,18 +121,19 @@ def follow_agent_port(config: HostConfig, port: int) -> HostConfig:
 
 
 def load_choice(config: HostConfig) -> Advertised | None:
-    path = _file_path(config)
+    """Return None also if the file is damaged, which keeps the host out of its cluster."""
+    path = choice_path(config)
     try:
         file = path.stat()
         return _read_cached(path, file.st_ino, file.st_mtime_ns)
-    except FileNotFoundError:
+    except (FileNotFoundError, DamagedFile):
         return None
 
 
 @lru_cache(maxsize=1)
 def _read_cached(path: Path, _inode: int, _written: int) -> Advertised:
     """Read the file, cached by inode and mtime: every API request needs it."""
-    return msgspec.json.decode(path.read_bytes(), type=Advertised)
+    return read_json(path, Advertised)
 
 
 def _merge(config: HostConfig, chosen: Advertised) -> HostConfig:
@@ -187,7 +189,7 @@ def with_interface(
 
 def save_choice(config: HostConfig, chosen: Advertised) -> None:
     """Store the chosen addresses for every program of this host."""
-    replace_file(_file_path(config), msgspec.json.encode(chosen), 0o644)
+    replace_file(choice_path(config), msgspec.json.encode(chosen), 0o644)
 
 
 def _check_request(config: HostConfig, wanted: RequestedAddresses) -> Advertised:
@@ -279,10 +281,11 @@ def _parse_listen_address(config: HostConfig, text: str) -> tuple[str, int]:
 
 def forget_addresses(config: HostConfig) -> None:
     """Delete the chosen addresses, because the host has left its cluster."""
-    _file_path(config).unlink(missing_ok=True)
+    delete_damaged(spare_of(choice_path(config)))
+    delete_damaged(choice_path(config))
 
 
-def _file_path(config: HostConfig) -> Path:
+def choice_path(config: HostConfig) -> Path:
     return Path(config.state) / _FILE
 
 

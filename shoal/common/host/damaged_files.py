@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from shoal.common.clock import SystemClock
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.linux.checked_reads import DamagedFile, read_json
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
 from shoal.common.linux.synced_files import replace_file, sync_directory
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
@@ -47,7 +47,7 @@ class DamagedFiles:
         """Delete a file that is rebuilt without any loss. Only the log names it."""
         _log.warning("damaged file is rebuilt", path=str(damage.path), reason=damage.cause)
         try:
-            _delete(damage.path)
+            delete_damaged(damage.path)
         except OSError as error:
             _log.error("damaged file not deleted", path=str(damage.path), reason=str(error))
 
@@ -124,6 +124,16 @@ class DamagedFiles:
                 remedies=tuple(remedies),
             )
         )
+
+    def is_reported(self, file: Path) -> bool:
+        """Whether a file is reported in place, or is still set aside."""
+        name = _IN_PLACE + self._name(file)
+        in_place = (problem.id == name for problem in self._problems.all())
+        return any(in_place) or any(_entries(self._directory_for(file)))
+
+    def intact(self, file: Path) -> None:
+        """End the report about a file in place. What was set aside stays reported."""
+        self._problems.end(_IN_PLACE + self._name(file))
 
     def repaired(self, file: Path) -> None:
         """End the report about a file, and delete what was set aside. Cheap without either."""
@@ -212,10 +222,3 @@ def _entries(directory: Path) -> list[Path]:
     with contextlib.suppress(OSError):  # usually it does not exist
         return list(directory.iterdir())
     return []
-
-
-def _delete(path: Path) -> None:
-    if path.is_dir() and not path.is_symlink():
-        shutil.rmtree(path)
-    else:
-        path.unlink(missing_ok=True)

@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.errors import FailedPrecondition
@@ -33,12 +34,12 @@ def load_membership(config: HostConfig) -> MeshMembership | None:
     """Return None if the host is in no mesh; FailedPrecondition if the file is damaged."""
     path = _file(config)
     try:
-        return msgspec.json.decode(path.read_bytes(), type=MeshMembership)
+        return read_json(path, MeshMembership)
     except FileNotFoundError:
         return None
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except DamagedFile as error:
         raise FailedPrecondition(
-            f"{path} is damaged ({error}): run `shoal node repair` for this host"
+            f"{path} is damaged ({error.cause}): run `shoal node repair` for this host"
         ) from error
 
 

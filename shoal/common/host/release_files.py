@@ -15,6 +15,7 @@ from shoal import __version__
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_programs import choose_etcd, is_etcd_configured
 from shoal.common.host.mesh_file import is_in_a_mesh
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.errors import FailedPrecondition
 from shoal.model.releases import (
@@ -102,14 +103,16 @@ def _member_path(state: str) -> Path:
 
 def _load(path: Path, kind: type[T]) -> T | None:
     try:
-        return msgspec.json.decode(path.read_bytes(), type=kind)
-    except (OSError, msgspec.MsgspecError):
+        return read_json(path, kind)
+    except (OSError, DamagedFile):
         return None  # such as an empty file after a power cut; the next start writes it again
 
 
 def _save(path: Path, record: msgspec.Struct) -> None:
     """Replace the file, ignoring errors: a host must start even with a full disk."""
     try:
+        if path.is_dir():
+            delete_damaged(path)
         replace_file(path, msgspec.json.encode(record), 0o644, sync="none")
     except OSError as error:
         import structlog  # slow to import, and read-only commands do not need it

@@ -24,6 +24,10 @@ def request_restore(config: HostConfig, own: HostState) -> None:
     path.write_bytes(msgspec.json.encode(own))
 
 
+def is_restore_requested(config: HostConfig) -> bool:
+    return _request_path(config).exists()
+
+
 def take_restore_request(config: HostConfig) -> HostState | None:
     """Read and delete the request, so that it applies to one start only."""
     path = _request_path(config)

@@ -3,8 +3,10 @@
 Blocking. `shoal.common.host.damaged_files` sets such files aside and reports them.
 """
 
+import contextlib
 import errno
 import os
+import shutil
 import stat
 from collections.abc import Callable
 from pathlib import Path
@@ -28,8 +30,10 @@ class DamagedFile(FailedPrecondition):
         self.cause = cause
 
 
-def read_checked(file: Path, parse: Callable[[bytes], T]) -> T:
-    """Return what `parse` makes of a file; `parse` raises ValueError or a ClusterError.
+def read_checked(file: Path, parse: Callable[[bytes], T], limit: int = -1) -> T:
+    """Return what `parse` makes of a file, or of its first `limit` bytes.
+
+    `parse` rejects content with ValueError or a ClusterError.
 
     Raises:
         DamagedFile: the disk cannot read it, it is no regular file, or `parse` rejects it.
@@ -43,7 +47,7 @@ def read_checked(file: Path, parse: Callable[[bytes], T]) -> T:
             if not stat.S_ISREG(os.fstat(handle).st_mode):
                 raise DamagedFile(file, "it is not a regular file")
             with open(handle, "rb", closefd=False) as source:
-                content = source.read()
+                content = source.read(limit)
         finally:
             os.close(handle)
     except OSError as error:
@@ -56,6 +60,17 @@ def read_checked(file: Path, parse: Callable[[bytes], T]) -> T:
 def read_json(file: Path, kind: type[T]) -> T:
     """Return a JSON file's content as `kind`; raises as `read_checked` does."""
     return read_checked(file, lambda content: msgspec.json.decode(content, type=kind))
+
+
+def check_start(file: Path, start: bytes = b"") -> None:
+    """Raise DamagedFile unless a large file is missing, empty or begins with `start`."""
+
+    def check(content: bytes) -> None:
+        if not start.startswith(content[: len(start)]):
+            raise ValueError("it begins with other bytes")
+
+    with contextlib.suppress(FileNotFoundError):
+        read_checked(file, check, len(start) + 1)
 
 
 def parse_checked(file: Path, content: bytes, parse: Callable[[bytes], T]) -> T:
@@ -77,3 +92,16 @@ def is_damage(error: OSError) -> bool:
     if isinstance(error, PermissionError):
         return os.geteuid() == 0
     return not isinstance(error, FileNotFoundError) and error.errno not in _NOT_THE_FILES_FAULT
+
+
+def delete_damaged(path: Path) -> None:
+    """Delete a file, or the directory that is in its place. Idempotent."""
+    if path.is_dir() and not path.is_symlink():
+        shutil.rmtree(path)
+    else:
+        path.unlink(missing_ok=True)
+
+
+def spare_of(file: Path) -> Path:
+    """Return where a file's spare copy is, if it has one."""
+    return file.with_name(f"{file.name}.spare")

@@ -20,6 +20,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 from typing_extensions import override
 
+from shoal.common.linux.checked_reads import delete_damaged, spare_of
 from shoal.common.linux.synced_files import sync_directory, write_synced
 from shoal.common.pki.certificates import (
     Role,
@@ -160,8 +161,9 @@ class IdentityStore:
         """Delete the identity; no error if there is none, so that a node can leave twice."""
         for name in (_STAGED, _READY):
             shutil.rmtree(self._directory / name, ignore_errors=True)
+        delete_damaged(spare_of(self._directory / KEY_FILE))
         for name in (KEY_FILE, CERTIFICATE_FILE, ROOTS_FILE):
-            (self._directory / name).unlink(missing_ok=True)
+            delete_damaged(self._directory / name)
 
     @contextmanager
     def _exclusive(self) -> Iterator[None]:
@@ -182,6 +184,7 @@ class IdentityStore:
         write_synced(staged / CERTIFICATE_FILE, identity.certificate_pem, 0o644)
         write_synced(staged / ROOTS_FILE, identity.roots_pem, 0o644)
         sync_directory(staged)
+        delete_damaged(spare_of(self._directory / KEY_FILE))  # it may have another role
         staged.rename(self._directory / _READY)
         sync_directory(self._directory)
         self._finish_commit()

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from agent.engine import records
 from agent.engine.records import Record, read
 from agent.network.desired_state import Attachment, Endpoint, Interface, PortBinding
+from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from tests.containers import make_record
 
 RECORD = make_record()
@@ -25,9 +26,11 @@ def directory(tmp_path: Path) -> Path:
 
 
 def load(directory: Path) -> Record | None:
-    ((place, record),) = records.load_all(directory.parent)
-    assert place == directory
-    return record
+    """Return what the file itself has, without its spare copy."""
+    try:
+        return read_checked(directory / records.FILE_NAME, records.read)
+    except (FileNotFoundError, DamagedFile):
+        return None
 
 
 def test_newest_record_wins_and_file_stays_small(directory: Path) -> None:

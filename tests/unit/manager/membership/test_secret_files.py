@@ -63,7 +63,10 @@ def test_rotation_revokes_old_key_and_disabling_stores_plain_key(
     remove_unlocked_key(config)
     assert not is_locked(config)
     assert files.data_key() == KEY
-    assert [file.name for file in config.manager_secrets.iterdir()] == ["data.key"]
+    assert {file.name for file in config.manager_secrets.iterdir()} == {
+        "data.key",
+        "data.key.spare",
+    }
 
 
 def test_unchanged_autolock_does_not_rewrite_files(config: HostConfig) -> None:

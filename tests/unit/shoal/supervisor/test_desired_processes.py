@@ -2,9 +2,6 @@
 
 from pathlib import Path
 
-import pytest
-
-from shoal.model.errors import FailedPrecondition
 from shoal.supervisor.desired_processes import (
     DesiredProcesses,
     EtcdCommand,
@@ -26,11 +23,11 @@ def test_roles_round_trip_through_the_file(tmp_path: Path) -> None:
     assert load_desired_processes(file) == roles
 
 
-def test_damaged_file_is_reported(tmp_path: Path) -> None:
+def test_damaged_file_leaves_roles_to_agent(tmp_path: Path) -> None:
     file = tmp_path / "roles.json"
     file.write_text("{")
-    with pytest.raises(FailedPrecondition, match="is damaged"):
-        load_desired_processes(file)
+    assert load_desired_processes(file) == DesiredProcesses()
+    assert not file.exists()
 
 
 def test_saving_roles_uses_preallocated_disk_space(tmp_path: Path) -> None:
