@@ -11,7 +11,7 @@ from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.data_key_files import plain_key_path
 from shoal.common.host.restore_request import is_restore_requested
 from shoal.common.linux.checked_reads import DamagedFile
-from shoal.model.errors import Internal
+from shoal.model.errors import Internal, Unavailable
 
 _log = structlog.get_logger(__name__)
 
@@ -39,6 +39,8 @@ async def require_right_data_key(config: HostConfig, authorities: Authorities) -
     """
     try:
         authorities.secrets()
+    except Unavailable:  # the store has nothing to check it with
+        return
     except Internal:
         files, key = data_key_file(config), plain_key_path(config)
         damage = DamagedFile(key, "it does not decrypt the store, which may be damaged instead")
