@@ -14,6 +14,7 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from tests.cpu_quota import cpu_quota
@@ -26,13 +27,13 @@ _TIMELINE = "/shoal/v1/timeline?kind=node&limit=1000"
 
 def overload(share: float, minutes: float, apps: int) -> dict[str, Any]:
     build_images()
-    with new_cluster(3) as (cluster, server):
+    # The backups are deleted only when the cluster, which writes them, is gone.
+    with TemporaryDirectory(prefix="backups") as backups, new_cluster(3) as (cluster, server):
         shop, user = GitApp(cluster, server, "shop"), _User(cluster, server.place)
         shop.repository.push(project("first"))
         shop.add()
         for number in range(apps):
             user.must(*user.deploy(f"app{number}", "first"))
-        backups = str(server.place / "backups")
         user.must("backup", "schedule", "*/5 * * * *", "--to", backups, "--volumes")
         user.must("backup", "now")
         before, containers = _node_events(cluster), cluster.containers()
