@@ -130,15 +130,7 @@ class Engine:
         self.sizes = TreeSizes()
         self.events = EventBus(clock)
         self.registry = Registry(random.Random())  # noqa: S311 - names, not secrets
-        self.networks = HostNetworks(
-            settings.networks,
-            settings.instance,
-            networking,
-            self.registry,
-            self.events,
-            clock,
-            files.damaged,
-        )
+        self.networks = self._new_networks()
         links = Links(self.registry)
         self.network_endpoints = NetworkEndpoints(self.networks, networking, links)
         self._preparer = BundlePreparer(
@@ -187,6 +179,17 @@ class Engine:
             sizes=self.sizes,
             cgroup_parent=self._settings.host_features.default_cgroup_parent,
             clock=self._clock,
+        )
+
+    def _new_networks(self) -> HostNetworks:
+        return HostNetworks(
+            self._settings.networks,
+            self._settings.instance,
+            self.networking,
+            self.registry,
+            self.events,
+            self._clock,
+            self.damaged_files,
         )
 
     def _new_lifecycle(self) -> Lifecycle:
