@@ -29,8 +29,10 @@ from shoal.common.engine_http.unix_client import LOCAL_MANAGER, NoAnswer, UnixCl
 from shoal.common.host.config import HostConfig
 from shoal.common.host.daemon_problems import crashing_daemons
 from shoal.common.host.data_key_files import LOCKED_MESSAGE
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.swarm_ports import describe_ports
 from shoal.model.api import docker_routes, shoal_routes
+from shoal.model.api.host_problems import OF_DISK
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
@@ -227,7 +229,9 @@ class ClusterGateway:
             return error
         crashing = await asyncio.to_thread(crashing_daemons, self._run_directory)
         reason = crashing.get("manager") or await why_no_quorum() or crashing.get("etcd")
-        return Unavailable(reason or str(error), retry_after=1)
+        problems = await asyncio.to_thread(HostProblems(self._run_directory).all)
+        disks = (f"{p.title} on this manager. " for p in problems if p.id.startswith(OF_DISK))
+        return Unavailable("".join(disks) + (reason or str(error)), retry_after=1)
 
     async def has_quorum(self) -> bool:
         """Whether this host's manager can read the current state."""

@@ -22,6 +22,7 @@ from shoal.common.engine_http.router import Router, handles
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.disk_space import full_disk_warning
 from shoal.model.api import shoal_routes
+from shoal.model.api.host_problems import DISK_FULL
 from shoal.model.api.host_usage import USAGE_SECONDS, HealthCheck, HostUsage
 
 _TRIAL_SECONDS = _REFRESH_SECONDS = 0.5
@@ -45,8 +46,11 @@ def add_usage_route(
         with suppress(TimeoutError):
             async with asyncio.timeout(_REFRESH_SECONDS):
                 await activity.refresh()
+        usage = _measure(engine, images, audit, directory)
+        # The managers make a better problem of the usage's own figures.
+        covered = DISK_FULL + directory if usage.is_disk_full else ""
         return replace(
-            _measure(engine, images, audit, directory),
+            usage,
             cpu_percent=activity.cpu_percent,
             failing_routes=activity.failing_routes,
             oom_kills=activity.oom_kills,
@@ -54,7 +58,7 @@ def add_usage_route(
             lossy_nodes=probe.quality.lossy,
             large_packets_lost=probe.quality.dropping_large,
             failing_log_servers=engine.log_forwarding.failing_servers(),
-            problems=problems.all(),
+            problems=tuple(problem for problem in problems.all() if problem.id != covered),
         )
 
     async def serve(call: Call) -> web.StreamResponse:

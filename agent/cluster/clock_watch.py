@@ -50,15 +50,15 @@ class ClockWatch:
         self._on_change = on_change
         self._skew: ClockSkew | None = None
         self._interval = CLOCK_SECONDS
+        self._known_start = self._wall_start()
 
     async def run(self) -> None:
         """Compare regularly, until cancelled."""
         try:
-            await asyncio.sleep(_STEP_SECONDS)  # the session comes first
+            await self._wait(_STEP_SECONDS)  # the session comes first
             while True:
-                wall_start = self._wall_start()
                 await self.compare()
-                await self._wait(wall_start)
+                await self._wait(self._interval)
         finally:
             self._problems.end(SKEW)
 
@@ -78,12 +78,14 @@ class ClockWatch:
         """Return the time at which the monotonic clock began. Setting the clock changes it."""
         return self._clock.now().timestamp() - monotonic()
 
-    async def _wait(self, wall_start: float) -> None:
-        due = monotonic() + self._interval
-        while abs(self._wall_start() - wall_start) <= MAX_SKEW.total_seconds():
+    async def _wait(self, seconds: float) -> None:
+        """Wait for some time, or until the clock is set."""
+        due = monotonic() + seconds
+        while abs(self._wall_start() - self._known_start) <= MAX_SKEW.total_seconds():
             if monotonic() >= due:
                 return
             await asyncio.sleep(_STEP_SECONDS)
+        self._known_start = self._wall_start()
         self._on_change()
 
     async def _ask_all(self, report: ClockSkew | None) -> list[ClockSkew]:

@@ -14,6 +14,7 @@ from typing import Any
 import structlog
 
 from agent.cluster.certificate_renewal import CertificateClient
+from agent.cluster.clock_watch import ClockWatch
 from agent.cluster.cluster_agent import ClusterAgent
 from agent.cluster.journal import Journal
 from agent.cluster.leave_calls import announce_leave
@@ -28,6 +29,7 @@ from shoal.common.cluster.known_managers import load_managers
 from shoal.common.cluster.vital_files import keep_spare_copies, why_not_a_node
 from shoal.common.host.config import HostConfig
 from shoal.common.host.data_key_files import LOCKED_MESSAGE, is_locked
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
@@ -158,6 +160,9 @@ class HostCluster:
             async with stoppable_group() as group:
                 self._node_tasks = group
                 group.start(renewal.run(), name="certificate renewal")
+                problems, managers = HostProblems(self._config.run), agent.manager_addresses
+                clocks = ClockWatch(current, managers, problems, self._clock, renewal.check_now)
+                group.start(clocks.run(), name="clock")
                 group.start(self._follow_role(), name="role")
                 group.start(
                     follow_identity(self.identity_store, current), name="identity on disk"
@@ -207,6 +212,7 @@ class HostCluster:
         agent.mesh_report = self.mesh.report
         self.mesh.report_changed = agent.description_changed
         client = CertificateClient(current, agent.manager_addresses, self._clock)
+        client.end_session = agent.end_session
         self._attachments = AttachmentClient(current, agent.manager_addresses)
         self._current, self._agent = current, agent
         self._renewal = RenewalLoop(

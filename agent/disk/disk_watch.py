@@ -15,11 +15,9 @@ from shlex import quote
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
-from shoal.common.linux.disk_space import full_disk_warning
-from shoal.model.api.host_problems import HostProblem, Remedy
+from shoal.model.api.host_problems import DISK_FULL, OF_DISK, HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 
-OF_DISK = "disk/"
 _LOOK_SECONDS = 5.0
 _WRITE_SECONDS = 20.0
 """The interval of test writes while all is well; each one wears flash memory a little."""
@@ -70,16 +68,14 @@ class DiskWatch:
         except OSError as error:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                 return _unwritable(directory, error)
-            # The managers see the state directory's free space in the host's usage.
-            is_known = directory == self._state and full_disk_warning(str(directory))
-            return None if is_known else _full(directory, error)
+            return _full(directory, error)
         return None
 
 
 def _full(directory: Path, error: OSError) -> HostProblem:
     look = f"df -h {quote(str(directory))}; df -i {quote(str(directory))}"
     return HostProblem(
-        id=f"{OF_DISK}full{directory}",
+        id=f"{DISK_FULL}{directory}",
         kind=ProblemKind.DISK_FILLING,
         severity=Severity.ERROR,
         title=f"The disk of {directory} is full",

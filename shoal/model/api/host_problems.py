@@ -5,6 +5,11 @@ from datetime import datetime
 from shoal.model.api.problems import ProblemKind, Severity
 from shoal.model.formats.json_names import SwarmJSON
 
+OF_DISK = "disk/"
+"""Begins the ID of the problem that a disk refuses writes."""
+DISK_FULL = f"{OF_DISK}full"
+"""With a directory, the ID of the problem that its disk has no room."""
+
 
 class Remedy(SwarmJSON, frozen=True, kw_only=True):
     """What to do. `command` runs on the host. If it loses data, `label` says so."""
