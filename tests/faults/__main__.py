@@ -15,15 +15,16 @@ from pathlib import Path
 
 from tests.e2e.cluster import ROOT
 from tests.e2e.mesh_cluster import mesh_flags
-from tests.faults.faults import FAULTS, unsuitable_faults
+from tests.faults.faults import ALONE, FAULTS, unsuitable_faults
 from tests.faults.hosts import HOSTS, MANAGERS, running_hosts
 from tests.faults.instrumented_host import PLANTS
+from tests.faults.symptoms import LASTING_SECONDS
 from tests.faults.trial import Trial
 from tests.faults.volume_faults import VOLUME_FAULTS
 from tests.faults.volume_hosts import volume_hosts
 from tests.faults.volume_trial import DATABASES, VolumeTrial
 
-_SECONDS = (1, 4, 8, 20)
+_SECONDS = (1, 4, 8, 20, LASTING_SECONDS)
 """Fault durations, below and above the leader's lease and the node-down timeout."""
 
 _say = partial(print, flush=True)
@@ -49,6 +50,9 @@ def _options() -> argparse.Namespace:
     parser.add_argument(
         "--fault", action="append", choices=FAULTS | VOLUME_FAULTS, help="only of these kinds"
     )
+    parser.add_argument(
+        "--lasting", action="store_true", help="every fault lasts until it is reported"
+    )
     parser.add_argument("--plant", choices=PLANTS, help="a bug that the checks should find")
     parser.add_argument("--mesh", action="store_true", help="connect the hosts with a mesh")
     parser.add_argument(
@@ -66,6 +70,8 @@ def _options() -> argparse.Namespace:
     options.fault = options.fault or [n for n in FAULTS | VOLUME_FAULTS if n not in unsuitable]
     if options.workload == "volumes" and not set(options.behind_nat) <= set(MANAGERS):
         parser.error(f"--workload volumes has only the hosts {', '.join(MANAGERS)}")
+    if options.workload == "volumes" and options.lasting:
+        parser.error("--lasting needs --workload services")
     if os.geteuid() != 0:
         parser.error("a sandbox needs root")
     return options
@@ -93,8 +99,11 @@ def _try_services(options: argparse.Namespace, records: Path, flags: list[str]) 
             for _ in _rounds(options):
                 # use every kind before repeating one
                 deck = deck or chance.sample(kinds, len(kinds))
-                names = [deck.pop() for _ in deck[: chance.randint(1, 2)]]
-                trial.attack(names, chance.choice(_SECONDS), _say)
+                seconds = LASTING_SECONDS if options.lasting else chance.choice(_SECONDS)
+                # A lasting fault comes alone, because one could hide the other.
+                is_alone = seconds == LASTING_SECONDS or ALONE.intersection(deck[-2:])
+                count = 1 if is_alone else chance.randint(1, 2)
+                trial.attack([deck.pop() for _ in deck[:count]], seconds, _say)
             trial.finish()
         except AssertionError:
             for path in ("/nodes", "/services", "/tasks"):  # recorded in the history file

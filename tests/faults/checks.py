@@ -9,9 +9,9 @@ from urllib.parse import quote
 
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from tests.e2e.leftovers import store, things
-from tests.faults.faults import Round
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.releases import EDGES, SHOP, STAGING
+from tests.faults.round import Round
 from tests.faults.services import PORT
 
 Processes = dict[tuple[str, str], int]

@@ -1,7 +1,6 @@
 """The faults. Each is a generator that injects a fault, yields, and reverts it."""
 
 import os
-import random
 import shutil
 import signal
 import subprocess
@@ -16,48 +15,15 @@ from tests.e2e.mesh_network import change_public_address, ip
 from tests.faults.hosts import BEFORE_BOOT, EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET, REPLAY
 from tests.faults.releases import public_addresses
+from tests.faults.round import Round
 from tests.faults.services import PORT
+from tests.faults.sick_faults import damaged_file, damaged_store, stalled_share, starved_cpu
+from tests.faults.symptoms import Symptom, reported_by
 from tests.upgrade.versions import FIRST
 
 
-class Round:
-    """Simultaneous faults, each on different hosts.
-
-    Attributes:
-        unreachable: hosts that the cluster may mark as down, and whose tasks may move.
-        left: hosts that have left the cluster.
-        runs_earlier_version: whether a leader may be of the earlier version.
-        powerless: hosts that lost power or were shut down, and so lost their containers.
-        can_start_tasks: whether an update has no reason to lose replicas.
-        failed_requests: what visitors of another host got during an orderly shutdown.
-    """
-
-    def __init__(self, hosts: Hosts, chance: random.Random) -> None:
-        self.hosts = hosts
-        self.chance = chance
-        self.descriptions: list[str] = []
-        self.unreachable: set[str] = set()
-        self.powerless: set[str] = set()
-        self.left: set[str] = set()
-        self.runs_earlier_version = False
-        self.can_start_tasks = True
-        self.failed_requests: list[str] = []
-        self._taken: set[str] = set()
-
-    def free(self, among: Sequence[str]) -> list[str]:
-        return [name for name in among if name not in self._taken]
-
-    def victim(self, among: Sequence[str] = HOSTS, *, unreachable: bool = False) -> str:
-        host = self.chance.choice(self.free(among))
-        self._taken.add(host)
-        if unreachable:
-            self.unreachable.add(host)
-            self.can_start_tasks = False
-        return host
-
-    def describe(self, fault: str) -> None:
-        self.descriptions.append(fault)
-        self.hosts.record(fault=fault)
+def _lost(host: str) -> Symptom:
+    return Symptom("host/", [host])
 
 
 def _daemons(host: str) -> list[str]:
@@ -89,7 +55,7 @@ def change_role(now: Round) -> Iterator[None]:
 
 def rejoin(now: Round) -> Iterator[None]:
     hosts, host = now.hosts, now.victim(WORKERS, unreachable=True)
-    now.describe(f"{host} leaves the cluster")
+    now.describe(f"{host} leaves the cluster", _lost(host))
     now.left.add(host)
     hosts.docker(host, "swarm", "leave")
     yield
@@ -140,7 +106,7 @@ def kill(now: Round) -> Iterator[None]:
 
 def power_cut(now: Round) -> Iterator[None]:
     host = now.victim(unreachable=True)
-    now.describe(f"{host} loses power")
+    now.describe(f"{host} loses power", _lost(host))
     now.powerless.add(host)
     now.hosts.sandbox("kill", host)
     yield
@@ -150,7 +116,9 @@ def power_cut(now: Round) -> Iterator[None]:
 def reboot(now: Round) -> Iterator[None]:
     """Shut a host down as `reboot` does, while another one gets requests; boot it later."""
     host = now.victim(unreachable=True)
-    now.describe(f"{host} shuts down in order")
+    now.describe(
+        f"{host} shuts down in order", Symptom("shutdown/|host/", [host], is_alerted=False)
+    )
     now.powerless.add(host)
     others = [a for name, a in public_addresses(now.hosts.plan).items() if name != host]
     with ExitStack() as stack:
@@ -168,7 +136,7 @@ def reboot(now: Round) -> Iterator[None]:
 def late_address(now: Round) -> Iterator[None]:
     """Boot a host with only a public IP; its own appears later, as with a VPN."""
     host = now.victim(unreachable=True)
-    now.describe(f"{host} boots without its address")
+    now.describe(f"{host} boots without its address", _lost(host))
     now.powerless.add(host)
     netns = now.hosts.hosts[host]["netns"]
     address = f"{now.hosts.hosts[host]['address']}/24 dev eth0"
@@ -220,7 +188,8 @@ def packet_loss(now: Round) -> Iterator[None]:
 def pause(now: Round) -> Iterator[None]:
     names = now.chance.choice([["agent"], ["manager"], ["etcd"], ["host", *_daemons("m1")]])
     host = now.victim(HOSTS if "agent" in names else MANAGERS, unreachable="agent" in names)
-    now.describe(f"{host} pauses its {', '.join(names)}")
+    symptom = _lost(host) if "agent" in names else reported_by(host, "hung/|store/")
+    now.describe(f"{host} pauses its {', '.join(names)}", symptom)
     pids = [pid for name, pid in now.hosts.pids(host).items() if name in names]
     _send(pids, signal.SIGSTOP)
     yield
@@ -229,7 +198,7 @@ def pause(now: Round) -> Iterator[None]:
 
 def unplug(now: Round) -> Iterator[None]:
     host = now.victim(unreachable=True)
-    now.describe(f"{host} is unplugged")
+    now.describe(f"{host} is unplugged", _lost(host))
     now.hosts.sandbox("link", host, "down")
     yield
     now.hosts.sandbox("link", host, "up")
@@ -260,7 +229,10 @@ def partition(now: Round) -> Iterator[None]:
     if len(now.unreachable.intersection(MANAGERS)) > 1:  # the majority is on this side
         now.unreachable.update(peers)
     way = now.chance.choice(list(PARTITIONS))
-    now.describe(f"{' and '.join(side)} {way} {', '.join(peers)}")
+    now.describe(
+        f"{' and '.join(side)} {way} {', '.join(peers)}",
+        Symptom("host/|unreachable/|packet-loss/|mtu/|quorum", [*side, *peers]),
+    )
     with partitioned(now.hosts, side, peers, way):
         yield
 
@@ -286,7 +258,7 @@ def partitioned(
 
 def full_disk(now: Round) -> Iterator[None]:
     host = now.victim()
-    now.describe(f"the disk of {host} is full")
+    now.describe(f"the disk of {host} is full", Symptom("disk/", [host]))
     now.can_start_tasks = False
     filler = now.hosts.scratch / host / "disk" / "filler"
     with filler.open("wb", buffering=0) as file:
@@ -299,7 +271,8 @@ def full_disk(now: Round) -> Iterator[None]:
 
 def clock_jump(now: Round) -> Iterator[None]:
     host, seconds = now.victim(), now.chance.choice([-86400, -3600, -30, 30, 3600, 86400])
-    now.describe(f"the clock of {host} jumps by {seconds} s")
+    symptoms = [reported_by(host, "clock/")] if abs(seconds) >= 3600 else []
+    now.describe(f"the clock of {host} jumps by {seconds} s", *symptoms)
     now.hosts.set_switch(host, CLOCK_OFFSET, str(seconds))
     yield
     now.hosts.set_switch(host, CLOCK_OFFSET, "0")
@@ -315,13 +288,25 @@ def late_message(now: Round) -> Iterator[None]:
 FAULTS: dict[str, Callable[[Round], Iterator[None]]] = {
     fault.__name__.replace("_", "-"): fault
     for fault in (
-        *(rejoin, change_role, upgrade, kill, power_cut, pause, unplug, partition),
-        *(full_disk, clock_jump, late_message, late_address, packet_loss),
-        *(new_public_address, lost_device, reboot),
+        *(
+            rejoin,
+            change_role,
+            stalled_share,
+            upgrade,
+            kill,
+            power_cut,
+            pause,
+            unplug,
+            partition,
+        ),
+        *(partition, full_disk, clock_jump, late_message, late_address, packet_loss),
+        *(starved_cpu, damaged_file, damaged_store, new_public_address, lost_device, reboot),
     )
 }
-"""Faults start in this order and end in reverse: the first two need a quorum, and a reboot
+"""Faults start in this order and end in reverse: the first three need a quorum, and a reboot
 meets whatever the other fault has done."""
+ALONE = frozenset({"damaged-store"})
+"""Faults that meet no other. A changed value is found only while a majority can be asked."""
 
 
 def unsuitable_faults(*, has_mesh: bool, has_nat: bool) -> dict[str, str]:

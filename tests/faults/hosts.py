@@ -21,6 +21,8 @@ from shoal.common.clock import SystemClock
 from tests.e2e.cluster import ROOT, build_images, eventually
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.faults.instrumented_host import CLOCK_OFFSET
+from tests.http_receiver import HttpReceiver, http_receiver
+from tests.stallable_share import StallableShare, stallable_share
 from tests.upgrade.versions import FIRST, Version, earlier
 
 MANAGERS = ("m1", "m2", "m3")
@@ -62,7 +64,10 @@ class Hosts(MeshCluster):
     Attributes:
         records: a directory that is kept afterwards, unlike `scratch`.
         node_addresses: the IP address with which each host joined.
+        share: a directory that all hosts see.
     """
+
+    share: StallableShare
 
     def __init__(self, scratch: Path, records: Path, cleanup: ExitStack) -> None:
         super().__init__(f"x{os.getpid() % 100000}")
@@ -75,6 +80,10 @@ class Hosts(MeshCluster):
     @cached_property
     def earlier_version(self) -> Version:
         return self._cleanup.enter_context(earlier(FIRST))
+
+    @cached_property
+    def alert_receiver(self) -> HttpReceiver:
+        return self._cleanup.enter_context(http_receiver(self.machine_address))
 
     def note_node_address(self, host: str) -> None:
         own = self.mesh_address(host) if self.plan.mesh else self.hosts[host]["address"]
@@ -155,6 +164,7 @@ def running_hosts(records: Path, plant: str | None, *flags: str) -> Iterator[Hos
             hosts.set_switch(host, CLOCK_OFFSET, "0")
             if plant:
                 hosts.set_switch(host, plant)
+        hosts.share = stack.enter_context(stallable_share(scratch))
         stack.callback(hosts.sandbox, "down")
         hosts.up(len(MANAGERS), len(WORKERS), *flags)
         for host in HOSTS:

@@ -6,6 +6,7 @@ import pytest
 
 from tests.e2e.cluster import eventually
 from tests.faults.hosts import running_hosts
+from tests.faults.symptoms import LASTING_SECONDS
 from tests.faults.trial import Trial
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
@@ -58,3 +59,12 @@ def test_first_manager_that_missed_its_demotion_can_be_promoted(tmp_path: Path) 
         change_role("promote")
         hosts.sandbox("link", "m1", "up")
         eventually(lambda: hosts.call("m1", "/nodes/m1"), lambda n: n and "ManagerStatus" in n)
+
+
+@pytest.mark.release
+def test_faults_of_sick_hosts_are_reported_and_end(tmp_path: Path) -> None:
+    with running_hosts(tmp_path, None) as hosts:
+        trial = Trial(hosts, seed=1)
+        for fault in ("starved-cpu", "damaged-file", "damaged-store", "stalled-share"):
+            trial.attack([fault], LASTING_SECONDS, print)
+        trial.finish()

@@ -9,10 +9,12 @@ from contextlib import ExitStack, contextmanager
 
 from tests.e2e.cluster import eventually
 from tests.faults import checks, services
-from tests.faults.faults import FAULTS, Round, full_disk, reboot
-from tests.faults.hosts import HOSTS, Hosts
+from tests.faults.faults import FAULTS, full_disk, reboot
+from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.objects import Objects
 from tests.faults.releases import Releases
+from tests.faults.round import Round
+from tests.faults.symptoms import LASTING_SECONDS, Symptoms
 
 CLIENTS = 4
 CONVERGENCE_SECONDS = 60
@@ -28,13 +30,17 @@ class Trial:
         for host in HOSTS:  # the first container creates shared resources
             hosts.docker(host, "run", "--rm", "busybox", "true")
         self._inventory = checks.inventory(hosts)
+        self._symptoms = Symptoms(hosts, hosts.alert_receiver)
         services.start(hosts)
         self.releases = Releases(hosts)
         self._await_convergence()
         self.releases.check()
 
     def attack(self, names: Sequence[str], seconds: float, say: Callable[[str], None]) -> None:
-        """Inject one or two of `FAULTS` for a time, revert them, check the cluster."""
+        """Inject one or two of `FAULTS` for a time, revert them, check the cluster.
+
+        If that time is `LASTING_SECONDS`, the fault lasts until it has been reported instead.
+        """
         now = Round(self._hosts, self._chance)
         before, known = checks.unchanging_processes(self._hosts), len(self._witnessed())
         with self._workload():
@@ -43,7 +49,10 @@ class Trial:
                 for name in sorted(names, key=list(FAULTS).index):
                     faults.enter_context(contextmanager(FAULTS[name])(now))
                 say(f"for {seconds:.0f} s: {'; '.join(now.descriptions)}")
-                time.sleep(seconds)
+                if is_lasting := seconds >= LASTING_SECONDS and bool(now.symptoms):
+                    self._await_reports(now, say)
+                else:
+                    time.sleep(seconds)
             self._hosts.record(fault=None)
             mended = time.monotonic()
             time.sleep(1)  # a manager that has just recovered must not serve stale state
@@ -64,6 +73,8 @@ class Trial:
         if [FAULTS[name] for name in names] == [full_disk]:
             self.releases.check_not_condemned()
         self._await_convergence(with_apps=True)
+        for symptom in now.symptoms if is_lasting else ():
+            self._symptoms.await_end(symptom)
 
     def finish(self) -> None:
         """Check all responses, remove everything, and check for leaks."""
@@ -78,6 +89,12 @@ class Trial:
             CONVERGENCE_SECONDS,
             pause=1,
         )
+
+    def _await_reports(self, now: Round, say: Callable[[str], None]) -> None:
+        began = time.monotonic()
+        for symptom in now.symptoms:
+            title = self._symptoms.await_report(symptom, now.free(MANAGERS)[0], began)
+            say(f"  after {time.monotonic() - began:.0f} s: {title}")
 
     @contextmanager
     def _workload(self) -> Iterator[None]:
