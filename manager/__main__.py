@@ -19,6 +19,7 @@ from manager.active_manager import ActiveManager, private_socket
 from manager.agents.connections import AgentLeaves
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
+from manager.backup.directory_watch import watch_backup_directory
 from manager.control.operations import RandomSources
 from manager.controller_runner import ControllerRunner
 from manager.controllers import STARTUP_ALERTS
@@ -45,6 +46,7 @@ from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.wiring import Host
 from shoal.common import log
+from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.advertise import with_advertised_addresses
@@ -61,6 +63,7 @@ from shoal.common.host.force_new_cluster_request import (
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.restore_request import take_restore_request, unfinished_restore_path
 from shoal.common.host.supervisor_client import SupervisorClient
+from shoal.common.linux.background_work import ranking_work_below
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.common.pki.identity import CurrentIdentity, Identity, IdentityStore
 from shoal.common.random_values import SystemIds, random_bytes
@@ -76,7 +79,8 @@ def main(config: HostConfig, control_fd: int) -> None:
     """Run until SIGTERM."""
     log.set_up_logging("manager")
     startup = StartupMemory()
-    with asyncio.Runner() as runner:
+    with asyncio.Runner() as runner, ranking_work_below(config.cgroup_parent):
+        resolve_names_in_dedicated_threads(runner.get_loop())
         runner.run(_run_until_sigterm(config, control_fd, startup))
 
 
@@ -297,6 +301,8 @@ class Manager:
             startup_alerts.cancel()  # first: a controller takes over its file
             await asyncio.wait([startup_alerts])
             manager.start(group)
+            watch = partial(watch_backup_directory, parts.memory, self._config.run)
+            group.create_task(parts.keep_running("backup directory", watch), name="shares")
             backend = Backend(
                 parts.operations,
                 lambda: parts.memory.leader,
