@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13proto/members.proto\x12\x05shoal\"\x8a\x01\n\x0c\x41\x64mitRequest\x12\x10\n\x08peer_url\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x14\n\x0cstate_format\x18\x03 \x01(\r\x12\x14\n\x0c\x65tcd_version\x18\x04 \x03(\r\x12\x16\n\x0eoldest_version\x18\x05 \x01(\t\x12\x13\n\x0bown_version\x18\x06 \x01(\t\"&\n\tStorePeer\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03url\x18\x02 \x01(\t\"R\n\rAdmitResponse\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x1f\n\x05peers\x18\x02 \x03(\x0b\x32\x10.shoal.StorePeer\x12\x10\n\x08\x64\x61ta_key\x18\x03 \x01(\x0c\"G\n\x0ePromoteRequest\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x14\n\x0cjoin_address\x18\x03 \x01(\t\"\x11\n\x0fPromoteResponse\"#\n\x0fStandingRequest\x12\x10\n\x08peer_url\x18\x01 \x01(\t\"\"\n\x10StandingResponse\x12\x0e\n\x06member\x18\x01 \x01(\x08\" \n\rRemoveRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"\x10\n\x0eRemoveResponse\"\x10\n\x0e\x44iscardRequest\"\x11\n\x0f\x44iscardResponse2\xa5\x02\n\x07Members\x12\x32\n\x05\x41\x64mit\x12\x13.shoal.AdmitRequest\x1a\x14.shoal.AdmitResponse\x12\x38\n\x07Promote\x12\x15.shoal.PromoteRequest\x1a\x16.shoal.PromoteResponse\x12;\n\x08Standing\x12\x16.shoal.StandingRequest\x1a\x17.shoal.StandingResponse\x12\x35\n\x06Remove\x12\x14.shoal.RemoveRequest\x1a\x15.shoal.RemoveResponse\x12\x38\n\x07\x44iscard\x12\x15.shoal.DiscardRequest\x1a\x16.shoal.DiscardResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x13proto/members.proto\x12\x05shoal\"\x8a\x01\n\x0c\x41\x64mitRequest\x12\x10\n\x08peer_url\x18\x01 \x01(\t\x12\x0f\n\x07version\x18\x02 \x01(\t\x12\x14\n\x0cstate_format\x18\x03 \x01(\r\x12\x14\n\x0c\x65tcd_version\x18\x04 \x03(\r\x12\x16\n\x0eoldest_version\x18\x05 \x01(\t\x12\x13\n\x0bown_version\x18\x06 \x01(\t\"&\n\tStorePeer\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03url\x18\x02 \x01(\t\"R\n\rAdmitResponse\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x1f\n\x05peers\x18\x02 \x03(\x0b\x32\x10.shoal.StorePeer\x12\x10\n\x08\x64\x61ta_key\x18\x03 \x01(\x0c\"G\n\x0ePromoteRequest\x12\x0e\n\x06member\x18\x01 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x14\n\x0cjoin_address\x18\x03 \x01(\t\"\x11\n\x0fPromoteResponse\"#\n\x0fStandingRequest\x12\x10\n\x08peer_url\x18\x01 \x01(\t\"\"\n\x10StandingResponse\x12\x0e\n\x06member\x18\x01 \x01(\x08\" \n\rRemoveRequest\x12\x0f\n\x07node_id\x18\x01 \x01(\t\"\x10\n\x0eRemoveResponse\"\x10\n\x0e\x44iscardRequest\"\x11\n\x0f\x44iscardResponse\"\x11\n\x0fProgressRequest\"(\n\x10ProgressResponse\x12\x14\n\x0c\x61\x63knowledged\x18\x01 \x01(\x04\x32\xe2\x02\n\x07Members\x12\x32\n\x05\x41\x64mit\x12\x13.shoal.AdmitRequest\x1a\x14.shoal.AdmitResponse\x12\x38\n\x07Promote\x12\x15.shoal.PromoteRequest\x1a\x16.shoal.PromoteResponse\x12;\n\x08Standing\x12\x16.shoal.StandingRequest\x1a\x17.shoal.StandingResponse\x12\x35\n\x06Remove\x12\x14.shoal.RemoveRequest\x1a\x15.shoal.RemoveResponse\x12\x38\n\x07\x44iscard\x12\x15.shoal.DiscardRequest\x1a\x16.shoal.DiscardResponse\x12;\n\x08Progress\x12\x16.shoal.ProgressRequest\x1a\x17.shoal.ProgressResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -53,6 +53,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DISCARDREQUEST']._serialized_end=528
   _globals['_DISCARDRESPONSE']._serialized_start=530
   _globals['_DISCARDRESPONSE']._serialized_end=547
-  _globals['_MEMBERS']._serialized_start=550
-  _globals['_MEMBERS']._serialized_end=843
+  _globals['_PROGRESSREQUEST']._serialized_start=549
+  _globals['_PROGRESSREQUEST']._serialized_end=566
+  _globals['_PROGRESSRESPONSE']._serialized_start=568
+  _globals['_PROGRESSRESPONSE']._serialized_end=608
+  _globals['_MEMBERS']._serialized_start=611
+  _globals['_MEMBERS']._serialized_end=965
 # @@protoc_insertion_point(module_scope)

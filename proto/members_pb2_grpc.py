@@ -59,6 +59,11 @@ class MembersStub:
                 request_serializer=proto_dot_members__pb2.DiscardRequest.SerializeToString,
                 response_deserializer=proto_dot_members__pb2.DiscardResponse.FromString,
                 _registered_method=True)
+        self.Progress = channel.unary_unary(
+                '/shoal.Members/Progress',
+                request_serializer=proto_dot_members__pb2.ProgressRequest.SerializeToString,
+                response_deserializer=proto_dot_members__pb2.ProgressResponse.FromString,
+                _registered_method=True)
 
 
 class MembersServicer:
@@ -101,6 +106,14 @@ class MembersServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Progress(self, request, context):
+        """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
+        leader knows that; the others answer Unavailable. Since 0.5.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_MembersServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -128,6 +141,11 @@ def add_MembersServicer_to_server(servicer, server):
                     servicer.Discard,
                     request_deserializer=proto_dot_members__pb2.DiscardRequest.FromString,
                     response_serializer=proto_dot_members__pb2.DiscardResponse.SerializeToString,
+            ),
+            'Progress': grpc.unary_unary_rpc_method_handler(
+                    servicer.Progress,
+                    request_deserializer=proto_dot_members__pb2.ProgressRequest.FromString,
+                    response_serializer=proto_dot_members__pb2.ProgressResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -265,6 +283,33 @@ class Members:
             '/shoal.Members/Discard',
             proto_dot_members__pb2.DiscardRequest.SerializeToString,
             proto_dot_members__pb2.DiscardResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Progress(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/shoal.Members/Progress',
+            proto_dot_members__pb2.ProgressRequest.SerializeToString,
+            proto_dot_members__pb2.ProgressResponse.FromString,
             options,
             channel_credentials,
             insecure,

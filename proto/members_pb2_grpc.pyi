@@ -45,6 +45,10 @@ class MembersStub:
     """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
     May be asked again. Since 0.5.
     """
+    Progress: _grpc.UnaryUnaryMultiCallable[_members_pb2.ProgressRequest, _members_pb2.ProgressResponse]
+    """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
+    leader knows that; the others answer Unavailable. Since 0.5.
+    """
 
 @_typing.type_check_only
 class MembersAsyncStub(MembersStub):
@@ -62,6 +66,10 @@ class MembersAsyncStub(MembersStub):
     Discard: _aio.UnaryUnaryMultiCallable[_members_pb2.DiscardRequest, _members_pb2.DiscardResponse]  # type: ignore[assignment]
     """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
     May be asked again. Since 0.5.
+    """
+    Progress: _aio.UnaryUnaryMultiCallable[_members_pb2.ProgressRequest, _members_pb2.ProgressResponse]  # type: ignore[assignment]
+    """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
+    leader knows that; the others answer Unavailable. Since 0.5.
     """
 
 class MembersServicer(metaclass=_abc_1.ABCMeta):
@@ -107,6 +115,16 @@ class MembersServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_members_pb2.DiscardResponse, _abc.Awaitable[_members_pb2.DiscardResponse]]:
         """Remove the caller's member, whose data is damaged. The caller stays a manager and joins again.
         May be asked again. Since 0.5.
+        """
+
+    @_abc_1.abstractmethod
+    def Progress(
+        self,
+        request: _members_pb2.ProgressRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_members_pb2.ProgressResponse, _abc.Awaitable[_members_pb2.ProgressResponse]]:
+        """The last Raft entry that the caller's member has acknowledged. Only the manager of the Raft
+        leader knows that; the others answer Unavailable. Since 0.5.
         """
 
 def add_MembersServicer_to_server(servicer: MembersServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

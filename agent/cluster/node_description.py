@@ -7,9 +7,9 @@ the host's configuration.
 import os
 import platform
 
+from agent.cluster.store_outage import StoreOutage
 from agent.network.host_network import HostNetwork
 from agent.plugins.host import HostPlugins
-from shoal.common.clock import monotonic
 from shoal.common.engine_http import versions
 from shoal.common.host.config import HostConfig, label_map
 from shoal.common.host.host_problems import HostProblems
@@ -24,10 +24,9 @@ from shoal.model.objects import (
 )
 from shoal.model.resources import parse_generic_resources
 from shoal.model.spec.task import Platform, Resources
-from shoal.model.store_health import STORE_DOWN, store_outage
+from shoal.model.store_health import STORE_DOWN
 
 _BILLION = 1_000_000_000
-_STORE_CHECK_SECONDS = 1.0
 _PLUGINS = (
     ("Log", "json-file"),
     ("Log", "local"),
@@ -55,17 +54,11 @@ class NodeDescriber:
         self._config = config
         self._network = network
         self._current = current
-        self._is_store_down = False
-        self._store_checked_at = float("-inf")
+        self._store_outage = StoreOutage(HostProblems(config.run))
 
     def _store_entries(self) -> tuple[tuple[str, str], ...]:
-        """Tell whether a manager's etcd is down. The problems are on a tmpfs."""
-        if self._current.get().role is not Role.MANAGER:
-            return ()
-        if monotonic() - self._store_checked_at >= _STORE_CHECK_SECONDS:
-            self._store_checked_at = monotonic()
-            self._is_store_down = store_outage(HostProblems(self._config.run).all()) is not None
-        return (STORE_DOWN,) if self._is_store_down else ()
+        is_manager = self._current.get().role is Role.MANAGER
+        return (STORE_DOWN,) if is_manager and self._store_outage.is_ongoing() else ()
 
     def report(self) -> NodeReport:
         """Return the current description."""

@@ -103,13 +103,25 @@ class RemoteMemberAPI:
         async def ask(address: str) -> members_pb2.DiscardResponse:
             async with channel(address, self._identity) as to:
                 stub = members_pb2_grpc.MembersStub(to)
-                try:
-                    request = members_pb2.DiscardRequest()
-                    return await unary(stub.Discard, request, seconds=CALL_SECONDS)
-                except Unimplemented as error:
-                    raise Unavailable(f"the manager at {address} needs an upgrade") from error
+                request = members_pb2.DiscardRequest()
+                return await unary(stub.Discard, request, seconds=CALL_SECONDS)
 
         await self._ask_any_manager(ask)
+
+    async def acknowledged(self) -> int:
+        """Return the last Raft entry that this host's member has acknowledged; 0 if unknown."""
+
+        async def ask(address: str) -> members_pb2.ProgressResponse:
+            async with channel(address, self._identity) as to:
+                stub = members_pb2_grpc.MembersStub(to)
+                request = members_pb2.ProgressRequest()
+                return await unary(stub.Progress, request, seconds=CALL_SECONDS)
+
+        try:
+            return (await self._ask_any_manager(ask)).acknowledged
+        except ClusterError as error:
+            _log.info("no manager knows this member's progress", reason=str(error))
+            return 0
 
     def has_peers(self) -> bool:
         """Whether this host knows another manager."""
@@ -137,6 +149,8 @@ class RemoteMemberAPI:
                 continue  # without its etcd member, this manager has only stale state
             try:
                 return await ask(address)
+            except Unimplemented:
+                last_error = last_error or Unavailable(f"{address} needs an upgrade of Shoal")
             except Unavailable as error:
                 _log.info(
                     "manager cannot help, trying the next", manager=address, reason=str(error)

@@ -40,6 +40,7 @@ ACCESS: Access = {
     "/shoal.Members/Standing": MANAGERS,
     "/shoal.Members/Remove": MANAGERS,
     "/shoal.Members/Discard": MANAGERS,
+    "/shoal.Members/Progress": MANAGERS,
 }
 ATTEMPTS = 5
 
@@ -223,6 +224,15 @@ class MembersService(members_pb2_grpc.MembersServicer):
                 await self._membership.remove(member.id, self._manager_list.reachable())
                 _log.warning("member with a damaged store removed", node=node)
         return members_pb2.DiscardResponse()
+
+    @override
+    async def Progress(
+        self, request: members_pb2.ProgressRequest, context: Any
+    ) -> members_pb2.ProgressResponse:
+        member = await self._membership.find(await self._caller(context))
+        if not (index := await self._copies.acknowledged(member.id)):
+            raise Unavailable("this manager does not know the member's progress")
+        return members_pb2.ProgressResponse(acknowledged=index)
 
     async def _refusal(self, request: members_pb2.AdmitRequest) -> str:
         """Return why a joining manager's version cannot read the store, or ""."""

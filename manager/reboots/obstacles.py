@@ -29,6 +29,7 @@ from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Service
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import NodeRole, NodeState, RestartCondition
+from shoal.model.store_health import is_store_down
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
 
 _NAMED = 5
@@ -70,6 +71,8 @@ def _absent_nodes(view: View, rebooting: NodeID) -> Iterator[str]:
             )
         elif not is_up(node):
             yield f"node {name}, which does not respond"
+        elif node.id != rebooting and is_store_down(node):
+            yield f"the manager on {name}, whose etcd does not work: see `shoal status`"
         elif (node.manager is None) == (node.spec.role == NodeRole.MANAGER):
             yield f"node {name} to become a {node.spec.role}"
 

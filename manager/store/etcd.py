@@ -20,7 +20,7 @@ from manager.store import etcd_messages as messages
 from manager.store import kv
 from manager.store.channel.client import Channel, Metadata
 from manager.store.channel.connection import CallFailed, Stream
-from shoal.common.host.etcd_metrics import SOCKET_NAME, read_usage
+from shoal.common.host.etcd_metrics import SOCKET_NAME, read_acknowledged, read_usage
 from shoal.model import errors
 from shoal.model.store_usage import StoreUsage
 
@@ -212,6 +212,9 @@ class EtcdKV:
             "Maintenance/HashKV", request, (), MAINTENANCE_DEADLINE, revision=revision
         )
         return int(answer.hash)
+
+    async def acknowledged(self, member: int) -> int:
+        return await read_acknowledged(self._channel.socket, member)
 
     async def usage(self) -> StoreUsage:
         return await read_usage(self._channel.socket)

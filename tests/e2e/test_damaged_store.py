@@ -1,6 +1,7 @@
 """Managers whose etcd data is damaged, or whose etcd does not run for another reason."""
 
 import os
+import shutil
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -13,6 +14,7 @@ from tests import store_damage
 from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.test_lost_hosts import running
+from tests.e2e.test_restore import is_stored
 
 pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]
 
@@ -124,6 +126,21 @@ def test_each_kind_of_unreadable_data_is_replaced_and_only_the_last_is_kept() ->
         assert len(set_aside(hosts, "m1")) == 1
 
 
+def test_member_that_returns_to_an_earlier_state_is_replaced(tmp_path: Path) -> None:
+    """Its files are intact, but lack entries that it has acknowledged."""
+    with with_value(3) as hosts:
+        old, data = member_id(hosts, "m2"), hosts.etcd_directory("m2") / "data"
+        damage(hosts, "m2", lambda _: shutil.copytree(data, tmp_path / "earlier"))
+        create = ("config", "create", "later", "-")
+        eventually(lambda: hosts.run("m2", *create, stdin="x"), is_stored)
+        os.kill(hosts.pids("m2")["etcd"], signal.SIGSTOP)
+        shutil.rmtree(data)
+        shutil.move(tmp_path / "earlier", data)
+        hosts.sandbox("kill", "m2", "etcd")
+        await_replaced(hosts, "m2", old)
+        await_status(hosts, "m1", "but it had")
+
+
 def test_hanging_etcd_is_a_problem_but_is_not_replaced() -> None:
     with with_value(3) as hosts:
         old, etcd = member_id(hosts, "m2"), hosts.pids("m2")["etcd"]
@@ -142,11 +159,11 @@ def test_crashing_etcd_with_intact_files_is_one_problem_and_is_not_replaced() ->
     with with_value(3) as hosts:
         old, blocker = member_id(hosts, "m2"), hosts.etcd_directory("m2") / "localhost:2379"
         blocker.unlink()
-        (blocker / "in-the-way").mkdir(parents=True)  # etcd cannot listen, as on a taken port
+        blocker.mkdir()  # etcd cannot listen, as on a taken port
         hosts.sandbox("kill", "m2", "etcd")
         await_reachability(hosts, "m2", "unreachable")
         assert await_status(hosts, "m3", "m2: ").count(": m2: ") == 1
-        (blocker / "in-the-way").rmdir()
+        blocker.rmdir()
         await_reachability(hosts, "m2", "reachable")
         assert (member_id(hosts, "m2"), set_aside(hosts, "m2")) == (old, [])
 
@@ -170,6 +187,7 @@ def test_two_managers_keep_differing_copies_and_recover_from_an_unreadable_one()
         damage(hosts, "m2", flip)
         status = await_status(hosts, "m1", "The managers' copies of the store differ")
         assert "shoal restore --force" in status
+        assert status.count("copies of the store differ") == 1
         assert (value(hosts, "m1"), value(hosts, "m2")) == (RIGHT, "ACCOUNT=4001")
 
         damage(hosts, "m2", store_damage.garble_database)

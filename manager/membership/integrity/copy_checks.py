@@ -6,9 +6,9 @@ from typing import NoReturn
 
 from manager.membership.integrity import problems
 from manager.membership.integrity.comparison import Comparison, Copies, Verdict
+from manager.membership.integrity.digests import HashedKV
 from manager.membership.integrity.repair import StoreDamaged
 from manager.store.keys import CLUSTER
-from manager.store.kv import KV
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
@@ -27,7 +27,9 @@ _QUORUM_POLL_SECONDS = 0.2
 class CopyChecks:
     """Call `at_start`, then `run`. Both raise `StoreDamaged` if this copy is outvoted."""
 
-    def __init__(self, kv: KV, copies: Copies, reports: HostProblems, hostname: str) -> None:
+    def __init__(
+        self, kv: HashedKV, copies: Copies, reports: HostProblems, hostname: str
+    ) -> None:
         self._kv = kv
         self._copies = copies
         self._reports = reports
@@ -91,6 +93,10 @@ class CopyChecks:
                 f" {', '.join(names)}: see `shoal status`",
                 retry_after=AGAIN_SECONDS,
             )
+
+    async def acknowledged(self, member: int) -> int:
+        """Return the Raft entry that another member's copy must have; 0 if unknown."""
+        return await self._kv.acknowledged(member)
 
     async def _judge(self, found: Comparison) -> None:
         if found.verdict is Verdict.OUTVOTED:

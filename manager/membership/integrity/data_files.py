@@ -18,20 +18,22 @@ from shoal.common.linux.checked_reads import DamagedFile, is_damage
 _NUMBERED = re.compile(r"[0-9a-f]{16}-([0-9a-f]{16})")
 
 
-def find_damage(data: Path) -> DamagedFile | None:
+def find_damage(data: Path, acknowledged: int = 0) -> DamagedFile | None:
     """Return the damage in etcd's data directory, if there is any.
+
+    `acknowledged` is a Raft entry that the member has told the leader it has on disk.
 
     Raises:
         OSError: a file vanished meanwhile, or this process lacks memory or descriptors.
     """
     try:
-        _check(data / "member" / "wal", data / "member" / "snap")
+        _check(data / "member" / "wal", data / "member" / "snap", acknowledged)
     except DamagedFile as damage:
         return damage
     return None
 
 
-def _check(wal: Path, snap: Path) -> None:
+def _check(wal: Path, snap: Path, acknowledged: int) -> None:
     database, applied = snap / "db", 0
     if os.path.lexists(database):
         with _opened(database) as file:
@@ -47,8 +49,8 @@ def _check(wal: Path, snap: Path) -> None:
         raise DamagedFile(
             snap, f"neither a snapshot nor the log has the entries before {log.resumed}"
         )
-    if (known := max(applied, log.commit)) > (last := max(log.last, snapshot)):
-        raise DamagedFile(logs[-1], f"it ends at entry {last}, but {known} were committed")
+    if (known := max(applied, log.commit, acknowledged)) > (last := max(log.last, snapshot)):
+        raise DamagedFile(logs[-1], f"it ends at entry {last}, but it had {known}")
     if applied < snapshot and not (snap / f"{snapshot:016x}.snap.db").exists():
         state = f"it ends at entry {applied}" if database.exists() else "it is missing"
         raise DamagedFile(database, f"{state}, and the log continues from entry {snapshot}")

@@ -34,6 +34,10 @@ class HashedKV(KV, Protocol):
         """Return etcd's hash of the history up to a revision; may raise `Compacted`."""
         ...
 
+    async def acknowledged(self, member: int) -> int:
+        """Return the last Raft entry that a member has confirmed; 0 unless this one leads."""
+        ...
+
 
 async def current_revision(kv: KV) -> int:
     """Return the revision once this member has everything that the quorum has committed."""

@@ -6,7 +6,8 @@ from typing import NoReturn
 
 import structlog
 
-from manager.membership.etcd_member import EtcdMember, MemberAPI
+from manager.membership.etcd_join import RemoteMemberAPI
+from manager.membership.etcd_member import EtcdMember
 from manager.membership.integrity import problems
 from manager.membership.integrity.repair import damage_in_files
 from manager.store.kv import KV
@@ -36,7 +37,7 @@ class EtcdWatch:
         self,
         member: EtcdMember,
         kv: KV,
-        others: MemberAPI,
+        others: RemoteMemberAPI,
         reports: HostProblems,
         *,
         is_healthy: Callable[[], bool],
@@ -89,8 +90,9 @@ class EtcdWatch:
             pause = CRASH_CHECK_SECONDS if has_exited and crashes < CRASHES else CHECK_SECONDS
 
     async def _inspect(self) -> None:
+        acknowledged = await self._others.acknowledged()  # first, because the log may grow
         try:
-            damage = await damage_in_files(self._member.data_directory)
+            damage = await damage_in_files(self._member.data_directory, acknowledged)
         except OSError as error:
             _log.warning("cannot check etcd's files", reason=str(error))
             return

@@ -37,26 +37,33 @@ REPAIRS_SECONDS = 3600.0
 
 
 class StoreDamaged(Unavailable):
-    """This host's copy is proven to be damaged: by its files if `is_in_files`."""
+    """This host's copy is proven to be damaged: by its files if `is_in_files`.
 
-    def __init__(self, cause: str, *, is_in_files: bool = False) -> None:
+    `acknowledged` is the Raft entry that the files were required to have.
+    """
+
+    def __init__(self, cause: str, *, is_in_files: bool = False, acknowledged: int = 0) -> None:
         super().__init__(cause)
         self.is_in_files = is_in_files
+        self.acknowledged = acknowledged
 
 
 class _Record(msgspec.Struct, frozen=True):
     cause: str
     is_in_files: bool = False
+    acknowledged: int = 0
     etcd_argv: tuple[str, ...] = ()
 
 
-async def damage_in_files(data: Path) -> StoreDamaged | None:
+async def damage_in_files(data: Path, acknowledged: int) -> StoreDamaged | None:
     """Read all of etcd's files. Raises OSError if this process cannot."""
     await import_in_thread("manager.membership.integrity.data_files")
     from manager.membership.integrity.data_files import find_damage
 
-    found = await asyncio.to_thread(find_damage, data)
-    return None if found is None else StoreDamaged(str(found), is_in_files=True)
+    found = await asyncio.to_thread(find_damage, data, acknowledged)
+    if found is None:
+        return None
+    return StoreDamaged(str(found), is_in_files=True, acknowledged=acknowledged)
 
 
 class Repair:
@@ -86,7 +93,7 @@ class Repair:
     async def begin(self, damage: StoreDamaged) -> None:
         """Record the damage and stop etcd. The next manager process calls `resume`."""
         argv = (await self._member.process()).etcd_argv
-        record = _Record(str(damage), damage.is_in_files, argv)
+        record = _Record(str(damage), damage.is_in_files, damage.acknowledged, argv)
         await self._report(self._first_problem(record.cause))
         try:
             await asyncio.to_thread(replace_file, self._file, msgspec.json.encode(record))
@@ -126,9 +133,11 @@ class Repair:
         """Whether the files are intact after all, or a user has chosen this readable copy."""
         if not self._member.has_data:
             return False
-        if record.is_in_files:
-            return await damage_in_files(self._member.data_directory) is None
-        return await asyncio.to_thread(is_force_new_cluster_requested, self._config.state)
+        is_chosen = await asyncio.to_thread(is_force_new_cluster_requested, self._config.state)
+        if not record.is_in_files:
+            return is_chosen
+        acknowledged = 0 if is_chosen else record.acknowledged
+        return await damage_in_files(self._member.data_directory, acknowledged) is None
 
     async def _try_to_remove(self, cause: str) -> HostProblem | None:
         if not self._has_peers():

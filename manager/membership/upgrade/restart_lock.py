@@ -20,6 +20,7 @@ from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 from shoal.model.objects import Node, NodeReport
+from shoal.model.store_health import STORE_DOWN
 
 _log = structlog.get_logger(__name__)
 
@@ -150,7 +151,8 @@ class RestartTurn:
         description = decode(report[0].value, NodeReport).description if report else None
         hostname = description.hostname if description else node
         manager = decode(record[0].value, Node).manager if record else None
-        serves = manager is not None and await self._is_listening(manager.addr)
+        is_out = description is not None and STORE_DOWN in description.engine.plugins
+        serves = manager is not None and not is_out and await self._is_listening(manager.addr)
         return _Manager(hostname, serves, session[0].mod_revision if session else 0)
 
 

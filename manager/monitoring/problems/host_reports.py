@@ -10,6 +10,7 @@ from manager.view import View
 from shoal.model.api.host_problems import HostProblem, Remedy
 from shoal.model.api.problems import OF_HOST, Action, Problem
 from shoal.model.objects import Node
+from shoal.model.store_health import COPIES_DIFFER
 
 _DOCTOR = Remedy(label="Check the host", command="shoal doctor")
 
@@ -25,8 +26,12 @@ def _problems_of(node: Node, facts: Facts) -> Iterable[HostProblem]:
 
 def reported_problems(view: View, facts: Facts) -> Iterator[Problem]:
     """Yield the problems in the last report of each node."""
+    are_copies_named = False  # each of the managers reports that they differ
     for node in view.nodes():
         for problem in _problems_of(node, facts):
+            if problem.id == COPIES_DIFFER and are_copies_named:
+                continue
+            are_copies_named |= problem.id == COPIES_DIFFER
             yield Problem(
                 id=f"{OF_HOST}{node.id}/{problem.id}",
                 kind=problem.kind,

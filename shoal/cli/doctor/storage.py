@@ -12,9 +12,11 @@ from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.cli.doctor.ports import own_pids
 from shoal.common.clock import monotonic
 from shoal.common.host.etcd_metrics import SOCKET_NAME, read_usage
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.log_limit import DEFAULT_SIZE, log_limit
 from shoal.common.linux.disk_space import ADVICE, is_full
 from shoal.model.errors import Unavailable
+from shoal.model.store_health import store_outage
 from shoal.model.store_usage import STORE_FULL_ADVICE, StoreUsage, store_warning
 
 _GIGABYTE = 10**9
@@ -137,6 +139,8 @@ def judge_sync(directory: str, seconds: float) -> Finding:
 def store(host: CheckedHost) -> Iterable[Finding]:
     """Check how full this host's etcd member is."""
     socket = Path(host.config.state) / "etcd" / SOCKET_NAME
+    if store_outage(HostProblems(host.config.run).all()) is not None:
+        return []  # `reported_problems` names the cause
     if not socket.exists():
         return [ok("this host is not a member of the managers' store")]
     try:

@@ -1,6 +1,6 @@
-"""Read etcd's memory use, database size and quota from its metrics endpoint.
+"""Read etcd's memory use, database size, quota and Raft progress from its HTTP endpoints.
 
-etcd serves them in Prometheus' text format on its client socket, not over gRPC. Used by
+etcd serves them on its client socket, not over gRPC. Used by
 managers (`manager.store.etcd`) and by `shoal doctor`.
 """
 
@@ -9,6 +9,7 @@ import re
 from pathlib import Path
 
 import aiohttp
+import msgspec
 
 from shoal.model.errors import Unavailable
 from shoal.model.store_usage import StoreUsage
@@ -27,17 +28,42 @@ _FIELD_OF_METRIC = {
 _LINE = re.compile(rb"^(%s) (\S+)$" % b"|".join(_FIELD_OF_METRIC), re.MULTILINE)
 
 
+class _Progress(msgspec.Struct):
+    match: int = 0
+
+
+class _Raft(msgspec.Struct):
+    progress: dict[str, _Progress] = {}
+
+
+class _Vars(msgspec.Struct):
+    raft: _Raft = msgspec.field(name="raft.status")
+
+
 async def read_usage(socket: Path) -> StoreUsage:
     """Fetch etcd's usage; raise `Unavailable` if it does not respond."""
+    return parse_usage(await _get(socket, "/metrics", "database size"))
+
+
+async def read_acknowledged(socket: Path, member: int) -> int:
+    """Return the last Raft entry that a member has acknowledged; 0 unless this etcd leads."""
+    try:
+        found = msgspec.json.decode(await _get(socket, "/debug/vars", "Raft state"), type=_Vars)
+    except msgspec.MsgspecError as error:
+        raise Unavailable(f"cannot read etcd's Raft state: {error}") from error
+    return found.raft.progress.get(f"{member:x}", _Progress()).match
+
+
+async def _get(socket: Path, path: str, subject: str) -> bytes:
     try:
         async with (
             asyncio.timeout(_SECONDS),
             aiohttp.ClientSession(connector=aiohttp.UnixConnector(str(socket))) as session,
-            session.get("http://etcd/metrics") as answer,
+            session.get(f"http://etcd{path}") as answer,
         ):
-            return parse_usage(await answer.read())
+            return await answer.read()
     except (TimeoutError, OSError, aiohttp.ClientError) as error:
-        raise Unavailable(f"cannot read etcd's database size: {error}") from error
+        raise Unavailable(f"cannot read etcd's {subject}: {error}") from error
 
 
 def parse_usage(text: bytes) -> StoreUsage:

@@ -147,7 +147,7 @@ def test_files_that_make_etcd_crash_are_damaged(state: Path, how) -> None:
 
 def test_log_that_ends_before_the_database_is_damaged(state: Path) -> None:
     store_damage.cut_log(state)
-    assert "were committed" in str(find_damage(state / "etcd/data"))
+    assert "but it had" in str(find_damage(state / "etcd/data"))
 
 
 def test_random_damage_gives_a_verdict_and_no_other_error(state: Path) -> None:

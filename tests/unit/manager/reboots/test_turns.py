@@ -21,7 +21,7 @@ from shoal.model.apps.member_label import CLUSTER_LABEL
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Decision, Group
 from shoal.model.errors import FailedPrecondition
-from shoal.model.objects import ManagerInfo, UpdateStatus
+from shoal.model.objects import EngineDescription, ManagerInfo, NodeDescription, UpdateStatus
 from shoal.model.reboots import QUEUE, QueueState, RebootPhase, RollingReboot, Selection
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown, Stage
@@ -30,6 +30,7 @@ from shoal.model.spec.service import ReplicatedJob, ServiceMode, UpdateConfig
 from shoal.model.spec.task import Placement
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeRole, NodeState, TaskState, UpdateState
+from shoal.model.store_health import STORE_DOWN
 from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.builders import (
     Ids,
@@ -103,6 +104,17 @@ def volume(*current: str) -> ReplicatedVolume:
         (make_node("w3", state=NodeState.DOWN), "node host-w3, which is down"),
         (make_node("w3", session=False), "node host-w3, which does not respond"),
         (make_node("w3", role=NodeRole.MANAGER), "node host-w3 to become a manager"),
+        (
+            make_node(
+                "w3",
+                role=NodeRole.MANAGER,
+                manager=ManagerInfo(addr="10.9.0.3:2377"),
+                description=NodeDescription(
+                    engine=EngineDescription(plugins=(STORE_DOWN, OWN_CAPABILITIES))
+                ),
+            ),
+            "the manager on w3, whose etcd does not work",
+        ),
         (
             NodeShutdown(id=NodeShutdown.id_for("w2"), boot_id="old"),
             "node host-w2, which is shu",

@@ -11,7 +11,14 @@ from manager.store.codec import encode
 from manager.store.kv import Member, Put
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.objects import ManagerInfo, Node
+from shoal.model.objects import (
+    EngineDescription,
+    ManagerInfo,
+    Node,
+    NodeDescription,
+    NodeReport,
+)
+from shoal.model.store_health import STORE_DOWN
 from tests.doubles.simulated_store import Faults, SimulatedEtcd, SimulatedKV
 
 pytestmark = pytest.mark.looptime
@@ -87,3 +94,12 @@ async def test_restart_lock_of_dead_host_expires() -> None:
     await kv.txn((), (Put(keys.RESTARTING_KEY, b"2", (await kv.lease_grant(120)).id),))
     await managers.restart(1)
     assert not (await kv.range(keys.RESTARTING_KEY)).kvs
+
+
+async def test_listening_manager_without_its_etcd_counts_as_down() -> None:
+    managers = await Managers().start(1, 2, 3)
+    described = NodeDescription(hostname="3", engine=EngineDescription(plugins=(STORE_DOWN,)))
+    report = Put(keys.describe_key("3").encode(), encode(NodeReport(description=described)))
+    await managers.etcd.client().txn((), (report,))
+    with pytest.RaisesGroup(pytest.RaisesExc(Unavailable, match="are down: 3")):
+        await managers.restart(1)
