@@ -48,6 +48,7 @@ from manager.wiring import Host
 from shoal.common import log
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
+from shoal.common.aio.stalls import watching_stalls
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.advertise import with_advertised_addresses
 from shoal.common.cluster.known_managers import load_managers
@@ -110,7 +111,8 @@ async def _run_until_sigterm(
 
     loop.call_later(STARTUP_SECONDS, end_startup)
     try:
-        await manager.run()
+        with watching_stalls():
+            await manager.run()
     except asyncio.CancelledError:
         _log.info("manager stopped")
     finally:
