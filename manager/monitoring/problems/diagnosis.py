@@ -101,11 +101,7 @@ def diagnose(view: View, standings: Iterable[Standing], facts: Facts) -> tuple[P
         *cluster.store_problems(view, facts, full),
         *pending_take_over(view),
         *expiring_user_certificates(view, facts.now),
-        *cluster.backup_problems(view, facts),
-        *volume_backups.backup_risks(view, facts),
-        *failed_restores(view),
-        *image_backups.image_backup_problems(view),
-        *definition_backups.definition_backup_problems(view),
+        *_of_backups(view, facts),
         *_of_ingress(view, facts, broken),
     ]
     problems = with_git_problems(view, facts, problems)
@@ -117,6 +113,14 @@ def _of_connections(view: View, facts: Facts) -> Iterator[Problem]:
     yield from missing_reports(view, facts, unreachable)
     yield from unsteady_leader(view, facts)
     yield from copied_nodes(view)
+
+
+def _of_backups(view: View, facts: Facts) -> Iterator[Problem]:
+    yield from cluster.backup_problems(view, facts)
+    yield from volume_backups.backup_risks(view, facts)
+    yield from failed_restores(view)
+    yield from image_backups.image_backup_problems(view)
+    yield from definition_backups.definition_backup_problems(view)
 
 
 def _of_ingress(view: View, facts: Facts, broken: set[str]) -> Iterator[Problem]:

@@ -1,5 +1,7 @@
 """Implements the cluster interface of `shoal.common.deploy_checks` over the API."""
 
+from typing_extensions import override
+
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
 from shoal.cli.client.waiting import read_progress
@@ -48,8 +50,10 @@ class RemoteCluster:
 class PatientCluster(RemoteCluster):
     """Waits through outages, for a command that has stored a change of the ingress."""
 
+    @override
     async def ingress(self) -> IngressStatus:
         return await read_progress(super().ingress, "shoal ingress status")
 
+    @override
     async def certificates(self) -> list[CertificateStatus]:
         return await read_progress(super().certificates, "shoal ingress status")

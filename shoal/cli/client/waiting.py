@@ -39,6 +39,7 @@ class Reminder:
 def reminding(text: str) -> Iterator[None]:
     """Remind the user for as long as the block takes."""
     loop, reminder = asyncio.get_running_loop(), Reminder()
+    timer: asyncio.TimerHandle
 
     def remind() -> None:
         nonlocal timer
