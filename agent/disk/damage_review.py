@@ -32,6 +32,7 @@ class DamageReview:
                 continue
             if signature == self._seen.get(index) or not files.damages():
                 files.repair(self._damaged)
-                self._handled[index] = signature
+                if not (files.damages() and files.has_spare()):  # else the disk has refused
+                    self._handled[index] = signature
             self._seen[index] = signature
         self._damaged.review()
