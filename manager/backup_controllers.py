@@ -1,10 +1,20 @@
 """Builds the controllers of backups for `manager.controllers`. They import their code late."""
 
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from manager.backup.scheduled_backups import ScheduledBackups
-from manager.controller_runner import Context, Reconcile
+from manager.controller_runner import Context, Controller, Reconcile, Scope
+from manager.view import View
 from manager.wiring import ManagerParts
+from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.app_definitions import DefinitionBackup
+from shoal.model.backup import BackupSchedule
+from shoal.model.image_backups import ImageBackup
+from shoal.model.objects import Cluster, Node, Service
+from shoal.model.restore_tests import RestoreTestRecord
+from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
+from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 if TYPE_CHECKING:
     from manager.backup.volumes.storages import Storages
@@ -63,3 +73,66 @@ def definition_backups(m: ManagerParts, c: Context) -> Reconcile:
 
     storages, nodes = _storages(m), _node_images(m)
     return DefinitionBackups(m.operations, c.commit, storages, nodes, m.clock).reconcile
+
+
+def _has_backup_schedule(view: View) -> bool:
+    return bool(view.all_keyed(BackupSchedule))
+
+
+def _has_volume_backups(view: View) -> bool:
+    return bool(
+        view.all_keyed(VolumeSchedule)
+        or view.all_keyed(VolumeBackupRecord)
+        or view.all_keyed(AppRestore)
+    )
+
+
+OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
+    Controller(
+        "backups",
+        Scope.LEADER,
+        cluster_backups,
+        woken_by=(BackupSchedule, Cluster),
+        needed_if=_has_backup_schedule,
+        imports=(
+            "manager.backup.images.saving",
+            "manager.backup.images.verification",
+            "manager.images.transfer",
+        ),
+        can_wait=True,
+    ),
+    Controller(
+        "image recovery",
+        Scope.LEADER,
+        image_recovery,
+        woken_by=(BackupSchedule, ImageBackup, Node, Service),
+        batch_seconds=0.5,
+        needed_if=lambda view: bool(view.all_keyed(ImageBackup)),
+        imports=("manager.backup.images.recovery", "manager.images.transfer"),
+        can_wait=True,
+    ),
+    Controller(
+        "volume backups",
+        Scope.LEADER,
+        volume_backups,
+        woken_by=(
+            *(BackupSchedule, VolumeSchedule, VolumeBackupRecord, AppRestore),
+            *(VolumeClaim, AnonymousVolumes, VolumeHold, Service, Node),
+            RestoreTestRecord,
+        ),
+        batch_seconds=0.2,
+        needed_if=_has_volume_backups,
+        imports=("manager.backup.volumes.controller",),
+        can_wait=True,
+    ),
+    Controller(
+        "definition backups",
+        Scope.LEADER,
+        definition_backups,
+        woken_by=(BackupSchedule, VolumeSchedule, VolumeBackupRecord, DefinitionBackup),
+        batch_seconds=0.2,
+        needed_if=lambda view: bool(view.all_keyed(VolumeSchedule)),
+        imports=("manager.backup.apps.saving", "manager.images.transfer"),
+        can_wait=True,
+    ),
+)

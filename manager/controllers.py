@@ -48,11 +48,7 @@ from shoal.common.aio.backoff import Backoff
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.access.records import DashboardDomain
 from shoal.model.alerts import AlertChannel
-from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.app_definitions import DefinitionBackup
-from shoal.model.backup import BackupSchedule
 from shoal.model.canary.records import Canary
-from shoal.model.image_backups import ImageBackup
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, CertificateRenewal
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
 from shoal.model.ingress.floating_ip import FloatingIP
@@ -63,12 +59,9 @@ from shoal.model.objects import Cluster, Node, Service, Task
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.reboots import RebootSchedule, RollingReboot
 from shoal.model.releases import ClusterFormat
-from shoal.model.restore_tests import RestoreTestRecord
 from shoal.model.rollouts import AppRollout
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.take_over import PendingTakeOver
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
-from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 
 def _every(seconds: float) -> Backoff:
@@ -77,18 +70,6 @@ def _every(seconds: float) -> Backoff:
 
 def _has_ingress_settings(view: View) -> bool:
     return bool(view.all_keyed(IngressSettings))
-
-
-def _has_backup_schedule(view: View) -> bool:
-    return bool(view.all_keyed(BackupSchedule))
-
-
-def _has_volume_backups(view: View) -> bool:
-    return bool(
-        view.all_keyed(VolumeSchedule)
-        or view.all_keyed(VolumeBackupRecord)
-        or view.all_keyed(AppRestore)
-    )
 
 
 def _has_reboots(view: View) -> bool:
@@ -232,53 +213,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
         needed_if=_has_reboots,
         imports=("manager.reboots.controller",),
     ),
-    Controller(
-        "backups",
-        Scope.LEADER,
-        backup_controllers.cluster_backups,
-        woken_by=(BackupSchedule, Cluster),
-        needed_if=_has_backup_schedule,
-        imports=(
-            "manager.backup.images.saving",
-            "manager.backup.images.verification",
-            "manager.images.transfer",
-        ),
-        can_wait=True,
-    ),
-    Controller(
-        "image recovery",
-        Scope.LEADER,
-        backup_controllers.image_recovery,
-        woken_by=(BackupSchedule, ImageBackup, Node, Service),
-        batch_seconds=0.5,
-        needed_if=lambda view: bool(view.all_keyed(ImageBackup)),
-        imports=("manager.backup.images.recovery", "manager.images.transfer"),
-        can_wait=True,
-    ),
-    Controller(
-        "volume backups",
-        Scope.LEADER,
-        backup_controllers.volume_backups,
-        woken_by=(
-            *(BackupSchedule, VolumeSchedule, VolumeBackupRecord, AppRestore),
-            *(VolumeClaim, AnonymousVolumes, VolumeHold, Service, Node),
-            RestoreTestRecord,
-        ),
-        batch_seconds=0.2,
-        needed_if=_has_volume_backups,
-        imports=("manager.backup.volumes.controller",),
-        can_wait=True,
-    ),
-    Controller(
-        "definition backups",
-        Scope.LEADER,
-        backup_controllers.definition_backups,
-        woken_by=(BackupSchedule, VolumeSchedule, VolumeBackupRecord, DefinitionBackup),
-        batch_seconds=0.2,
-        needed_if=lambda view: bool(view.all_keyed(VolumeSchedule)),
-        imports=("manager.backup.apps.saving", "manager.images.transfer"),
-        can_wait=True,
-    ),
+    *backup_controllers.OF_BACKUPS,
     Controller(
         "canaries",
         Scope.LEADER,
