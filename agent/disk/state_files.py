@@ -28,7 +28,7 @@ import structlog
 from agent.disk.tree_removal import remove_tree
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import parse_checked, read_checked
-from shoal.common.linux.synced_files import replace_file
+from shoal.common.linux.synced_files import remove_file, replace_file
 
 _log = structlog.get_logger(__name__)
 
@@ -108,7 +108,7 @@ class StateFiles:
         """Delete a record. Idempotent."""
         with self._lock:
             self._drop_pending(file)
-            file.unlink(missing_ok=True)
+            remove_file(file)
 
     async def run(self) -> None:
         """Write pending records to disk as soon as it accepts them, until cancelled."""

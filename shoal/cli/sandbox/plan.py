@@ -80,7 +80,9 @@ class HostPlan(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def log(self) -> Path:
-        return self.state / "host.log"
+        """The daemons' log: in the run directory while the state's disk is read-only."""
+        is_read_only = self.state.exists() and os.statvfs(self.state).f_flag & os.ST_RDONLY
+        return (self.run if is_read_only else self.state) / "host.log"
 
     @property
     def socket(self) -> Path:

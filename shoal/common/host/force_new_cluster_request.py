@@ -6,6 +6,8 @@ and deletes it when the new cluster is ready. After a crash in between, the next
 
 from pathlib import Path
 
+from shoal.common.linux.synced_files import remove_file
+
 _FILE = "force-new-cluster"
 
 
@@ -20,4 +22,4 @@ def is_force_new_cluster_requested(state: str) -> bool:
 
 def clear_force_new_cluster_request(state: str) -> None:
     """Delete the request, because it was carried out or withdrawn. Idempotent."""
-    (Path(state) / _FILE).unlink(missing_ok=True)
+    remove_file(Path(state) / _FILE)

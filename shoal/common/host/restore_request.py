@@ -5,6 +5,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from shoal.common.linux.synced_files import remove_file
 from shoal.model.backup import HostState
 
 
@@ -36,4 +37,4 @@ def take_restore_request(config: HostConfig) -> HostState | None:
     except FileNotFoundError:
         return None
     finally:
-        path.unlink(missing_ok=True)
+        remove_file(path)

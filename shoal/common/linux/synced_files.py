@@ -47,6 +47,12 @@ def replace_file(
         sync_directory(file.parent)
 
 
+def remove_file(file: Path) -> None:
+    """Delete a file if it exists. A read-only disk refuses that even for a missing one."""
+    if os.path.lexists(file):
+        file.unlink(missing_ok=True)
+
+
 def staged_file(file: Path) -> Path:
     """Return the temporary file that `replace_file` writes and then renames."""
     return file.with_name(f"{file.name}.new")
