@@ -73,7 +73,8 @@ class Hosts(MeshCluster):
         super().__init__(f"x{os.getpid() % 100000}")
         self.scratch = scratch
         self.records = records
-        self.shoal = ("env", f"SHOAL_SANDBOX_PROGRAM={scratch / 'shoal'}", *self.shoal)
+        program = f"SHOAL_SANDBOX_PROGRAM={scratch / 'shoal'}"
+        self.shoal = ("env", program, "SHOAL_BACKUP_PASSPHRASE=a long passphrase", *self.shoal)
         self.node_addresses: dict[str, str] = {}
         self._cleanup = cleanup
 
