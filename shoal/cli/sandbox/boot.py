@@ -5,7 +5,6 @@ machine's file system, so its files can be read from anywhere. Called by `lifecy
 `exec`.
 """
 
-import errno
 import os
 import shutil
 import socket
@@ -54,7 +53,7 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
         *(() if plan.mesh else ("--address", host.address)),  # a mesh assigns the address
         *("--hostname", host.name, "--instance", host.instance),
     ]
-    log = _open_log(host)
+    log = os.open(host.log, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o640)
     sys.stdout.flush()
     sys.stderr.flush()
     ready, child_side = os.pipe()
@@ -70,17 +69,6 @@ def start_daemons(plan: SandboxPlan, host: HostPlan) -> int:
         raise Internal(f"the daemons of {host.name} could not be started: {answer}")
     (host.directory / "host.pid").write_text(f"{answer}\n")
     return int(answer)
-
-
-def _open_log(host: HostPlan) -> int:
-    """Open the host's log. On a read-only disk it goes to the run directory."""
-    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC
-    try:
-        return os.open(host.log, flags, 0o640)
-    except OSError as error:
-        if error.errno != errno.EROFS:
-            raise
-        return os.open(host.run / host.log.name, flags, 0o640)
 
 
 def _detach(
