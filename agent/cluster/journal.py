@@ -6,7 +6,6 @@ resumes these tasks as if they had just been assigned. Only `agent.cluster.worke
 """
 
 from collections.abc import Mapping
-from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -66,9 +65,7 @@ class Journal:
         the containers by their labels.
         """
         try:
-            return self._files.read_checked(
-                self._path, partial(msgspec.json.decode, type=Entry)
-            )
+            return self._files.read_checked(self._path, _decode)
         except FileNotFoundError:
             return Entry()
         except DamagedFile as damage:
@@ -92,3 +89,7 @@ class Journal:
             delete_damaged(self._path)
         self._files.remove(self._path)
         self._files.damaged.repaired(self._path)
+
+
+def _decode(content: bytes) -> Entry:
+    return msgspec.json.decode(content, type=Entry)

@@ -118,6 +118,8 @@ class RecordFile:
         sync_directory(self._file.parent)
 
     def _write(self, summary: Summary, body: bytes) -> None:
+        if self._file.is_dir():
+            delete_damaged(self._file)
         state_files.replace(self._file, msgspec.json.encode(summary) + b"\n" + body)
         sync_directory(self._file.parent)
 

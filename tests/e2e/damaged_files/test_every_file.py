@@ -15,7 +15,7 @@ from tests.e2e.cluster import ROOT, Cluster, eventually
 from tests.e2e.damaged_files.kinds import KINDS, Outcome, files_in, kind_of
 from tests.e2e.damaged_files.used_host import UsedHost
 from tests.e2e.mesh_cluster import running_mesh
-from tests.file_damage import ALL_DAMAGES, DAMAGES, put_back
+from tests.file_damage import DAMAGES, put_back
 from tests.volume_watchdog import watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
@@ -54,7 +54,7 @@ class Trial:
         for name, way in zip(names, itertools.cycle(ways)):
             file = self.state / name
             self.before[name] = file.read_bytes(), file.stat().st_mode & 0o777
-            ALL_DAMAGES[way](file)
+            DAMAGES[way](file)
             self.after[name] = content_of(file)
 
     def boot(self) -> None:
@@ -191,7 +191,7 @@ def test_every_row_matches_a_file_of_a_used_host(full_host: UsedHost) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("way", ALL_DAMAGES)
+@pytest.mark.parametrize("way", DAMAGES)
 def test_every_kind_of_file_costs_only_its_own_object(full_host: UsedHost, way: str) -> None:
     full_host.await_copies()
     trial = Trial(full_host)
