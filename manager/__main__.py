@@ -32,14 +32,14 @@ from manager.membership.etcd_join import (
     join_store,
     watch_for_removal,
 )
-from manager.membership.etcd_member import EtcdMember
+from manager.membership.etcd_member import EtcdMember, StoreDamaged
 from manager.membership.force_new_cluster import force_new_cluster
 from manager.membership.intact_files import require_right_data_key, wait_for_intact_files
 from manager.membership.integrity.comparison import Copies, ask_through_agent
 from manager.membership.integrity.copy_checks import CopyChecks
 from manager.membership.integrity.digests import serving_digests
 from manager.membership.integrity.etcd_watch import EtcdWatch
-from manager.membership.integrity.repair import Repair, StoreDamaged
+from manager.membership.integrity.repair import Repair
 from manager.membership.secret_files import ManagerFiles
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import KV

@@ -53,6 +53,18 @@ _RETRY_SECONDS = 0.25
 _LEARNER_SECONDS = 60.0
 
 
+class StoreDamaged(Unavailable):
+    """This host's copy is proven to be damaged: by its files if `is_in_files`.
+
+    `acknowledged` is the Raft entry that the files were required to have.
+    """
+
+    def __init__(self, cause: str, *, is_in_files: bool = False, acknowledged: int = 0) -> None:
+        super().__init__(cause)
+        self.is_in_files = is_in_files
+        self.acknowledged = acknowledged
+
+
 class AddedLearner(Struct, frozen=True):
     """The id of a new learner, and all members including it."""
 

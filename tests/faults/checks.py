@@ -4,9 +4,11 @@ import json
 import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from shoal.common.linux.background_work import Rank
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from tests.e2e.leftovers import store, things
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
@@ -146,6 +148,9 @@ def inventory(hosts: Hosts) -> Counter[str]:
         # The first task with a secret mounts this for all later ones. A second would be a leak.
         for shared in [mount for mount in present["mounts"] if "/payloads " in mount][:1]:
             present["mounts"].remove(shared)
+        # The first backup makes these for all later ones.
+        present["cgroups"] = [c for c in present["cgroups"] if Path(c).name not in tuple(Rank)]
+        present["folders"] = [f for f in present["folders"] if "/restic/cache/" not in f]
         for kind in ("containers", "links", "namespaces", "mounts", "cgroups", "processes"):
             found.update(f"{kind} of {host}: {item}" for item in present[kind])
         found.update(f"rules of {host}: {r}" for r in present["rules"] if _PORTS.search(r))

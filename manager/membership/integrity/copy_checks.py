@@ -4,10 +4,10 @@ import asyncio
 from contextlib import suppress
 from typing import NoReturn
 
+from manager.membership.etcd_member import StoreDamaged
 from manager.membership.integrity import problems
 from manager.membership.integrity.comparison import Comparison, Copies, Verdict
 from manager.membership.integrity.digests import HashedKV
-from manager.membership.integrity.repair import StoreDamaged
 from manager.store.keys import CLUSTER
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic

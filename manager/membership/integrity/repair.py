@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from manager.membership.etcd_member import EtcdMember
+from manager.membership.etcd_member import EtcdMember, StoreDamaged
 from manager.membership.integrity import problems
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import monotonic
@@ -25,7 +25,7 @@ from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.host_problems import HostProblem
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError
 from shoal.model.store_health import DAMAGED, OF_STORE
 
 _log = structlog.get_logger(__name__)
@@ -34,18 +34,6 @@ RETRY_SECONDS = 2.0
 MAX_REPAIRS = 10
 REPAIRS_SECONDS = 3600.0
 """A host replaces its copy at most `MAX_REPAIRS` times within this time."""
-
-
-class StoreDamaged(Unavailable):
-    """This host's copy is proven to be damaged: by its files if `is_in_files`.
-
-    `acknowledged` is the Raft entry that the files were required to have.
-    """
-
-    def __init__(self, cause: str, *, is_in_files: bool = False, acknowledged: int = 0) -> None:
-        super().__init__(cause)
-        self.is_in_files = is_in_files
-        self.acknowledged = acknowledged
 
 
 class _Record(msgspec.Struct, frozen=True):

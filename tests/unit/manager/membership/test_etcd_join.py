@@ -16,8 +16,7 @@ from manager.membership.etcd_join import (
     join_store,
     watch_for_removal,
 )
-from manager.membership.etcd_member import AddedLearner, EtcdMember
-from manager.membership.integrity.repair import StoreDamaged
+from manager.membership.etcd_member import AddedLearner, EtcdMember, StoreDamaged
 from manager.membership.secret_files import ManagerFiles
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import Pids, Reply

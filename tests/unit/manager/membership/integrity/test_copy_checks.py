@@ -9,10 +9,10 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
+from manager.membership.etcd_member import StoreDamaged
 from manager.membership.integrity.comparison import ANSWER_SECONDS, Copies, Verdict
 from manager.membership.integrity.copy_checks import INTERVAL_SECONDS, CopyChecks
 from manager.membership.integrity.digests import current_revision, digest_at
-from manager.membership.integrity.repair import StoreDamaged
 from manager.store.keys import CLUSTER
 from manager.store.kv import Member, Put
 from shoal.common.aio.background_loops import stoppable_group

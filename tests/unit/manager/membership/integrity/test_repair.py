@@ -7,8 +7,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from manager.membership.etcd_flags import PeerTLS
-from manager.membership.etcd_member import EtcdMember
-from manager.membership.integrity.repair import MAX_REPAIRS, Repair, StoreDamaged
+from manager.membership.etcd_member import EtcdMember, StoreDamaged
+from manager.membership.integrity.repair import MAX_REPAIRS, Repair
 from shoal.common.host.config import HostConfig
 from shoal.common.host.force_new_cluster_request import request_force_new_cluster
 from shoal.common.host.host_problems import HostProblems
