@@ -154,6 +154,7 @@ class Membership:
         state = "active" if self.node else "inactive"
         return {
             "NodeID": self.node,
+            "Error": "",
             "LocalNodeState": state,
             "ControlAvailable": self.is_manager,
         }

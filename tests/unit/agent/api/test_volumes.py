@@ -16,6 +16,7 @@ from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
+from shoal.common.host.damaged_files import DamagedFiles
 from tests.containers import make_plugins
 
 
@@ -28,6 +29,8 @@ def engine(tmp_path: Path) -> Engine:
         "Engine",
         SimpleNamespace(
             volumes=kept,
+            registry=(),
+            damaged_files=DamagedFiles(tmp_path, tmp_path),
             plugins=make_plugins(tmp_path),
             sizes=TreeSizes(),
             users_of=lambda _: (),
