@@ -167,7 +167,7 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
     change = await schedule_change.confirmed_change(client, arguments)
     if arguments.no_volumes:
         await volume_schedule.apply(client, None)
-    with reminding("Waiting for the leader to check the destination"):
+    with reminding("Still waiting for the leader to check the destination"):
         status = await schedule_change.apply(client, change)
     if selection is not None:
         await write_rest(
@@ -179,7 +179,7 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
 
 async def _select_volumes(client: Client, arguments: argparse.Namespace) -> int:
     selection = await volume_schedule.selection(client, arguments)
-    with reminding("Waiting for the leader to check the destination"):
+    with reminding("Still waiting for the leader to check the destination"):
         await volume_schedule.apply(client, selection)
     volumes = await volume_schedule.finished_status(client)
     return _print(await _progress(client), volumes)
@@ -201,7 +201,7 @@ async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
     while status.is_due and status.due_at == before.due_at and not status.error:
         if status.overdue and not before.overdue:
             break
-        reminder.say_if_due("Backing up the cluster; this goes on if you press Ctrl-C")
+        reminder.say_if_due("Still backing up the cluster; this goes on if you press Ctrl-C")
         await pace.pause()
         status = await _progress(client)
     return _print(status, await volume_schedule.finished_status(client))

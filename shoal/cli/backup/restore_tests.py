@@ -67,7 +67,9 @@ async def _wait(client: Client, app: str, request: RestoreTestRequest) -> list[V
         volumes = list(filter(matters, status.volumes))
         if not (busy := sorted({v.volume for v in volumes if _of(v).is_requested})):
             return volumes
-        reminder.say_if_due(f"Testing {first_names(busy, 5)}; this goes on if you press Ctrl-C")
+        reminder.say_if_due(
+            f"Still testing {first_names(busy, 5)}; this goes on if you press Ctrl-C"
+        )
         await pace.pause()
 
 

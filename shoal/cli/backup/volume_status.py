@@ -54,7 +54,7 @@ async def wait_for_backups(
         if not (busy := sorted({key[1] for key in {*volumes, *apps} - done})):
             return status
         reminder.say_if_due(
-            f"Backing up {first_names(busy, 5)}; this goes on if you press Ctrl-C"
+            f"Still backing up {first_names(busy, 5)}; this goes on if you press Ctrl-C"
         )
         await pace.pause()
 

@@ -48,7 +48,7 @@ class Client:
         await self._client.aclose()
 
     async def get(self, path: str, kind: type[T], *, query: Query | None = None) -> T:
-        with reminding(f"Waiting for {self.url} to respond"):
+        with reminding(f"Still waiting for {self.url} to respond"):
             return await self.call("GET", path, kind, query=query)
 
     async def call(

@@ -19,7 +19,10 @@ OUTAGE_SECONDS = 300.0
 
 
 class Reminder:
-    """Says what a command waits for: after 20 seconds, and then ever more rarely."""
+    """Says what a command waits for: after 20 seconds, and then ever more rarely.
+
+    Each text begins like "Still waiting".
+    """
 
     def __init__(self) -> None:
         self._quiet = _QUIET_SECONDS
@@ -66,7 +69,7 @@ async def patiently(
         except Unavailable as error:
             if monotonic() > deadline or not is_outage(error):
                 raise
-            reminder.say_if_due(f"Waiting for the cluster: {error}")
+            reminder.say_if_due(f"Still waiting for the cluster: {error}")
         await pace.pause()
 
 
@@ -87,7 +90,7 @@ async def write_rest(request: Callable[[], Awaitable[T]], state: str) -> T:
     Only a manager's own outage names a time to retry. A storage that is down fails at once.
     """
     try:
-        with reminding("Waiting for the cluster to store the change"):
+        with reminding("Still waiting for the cluster to store the change"):
             return await patiently(
                 request, OUTAGE_SECONDS, lambda error: error.retry_after is not None
             )

@@ -93,7 +93,7 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         await floating_ip.set_floating_ip(client, "")
     cluster = PatientCluster(client)
     spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
-    with reminding("Waiting for Traefik to start"):
+    with reminding("Still waiting for Traefik to start"):
         status = await switch_on(cluster, spec)
     if address:
         await write_rest(

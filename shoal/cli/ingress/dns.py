@@ -269,7 +269,9 @@ async def _settled(client: Client, names: Collection[str]) -> DnsStatus:
                 f"the leader has not written {', '.join(waiting)} within {seconds:.0f} s,"
                 " and keeps trying: see `shoal dns ls` and `shoal status`"
             )
-        reminder.say_if_due(f"Writing {', '.join(waiting)}; this goes on if you press Ctrl-C")
+        reminder.say_if_due(
+            f"Still writing {', '.join(waiting)}; this goes on if you press Ctrl-C"
+        )
         await pace.pause()
 
 

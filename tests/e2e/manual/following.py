@@ -1,5 +1,6 @@
 """Runs the steps of manual pages in a terminal, and compares or rewrites their output."""
 
+import re
 from dataclasses import replace
 from difflib import unified_diff
 from pathlib import Path
@@ -17,6 +18,9 @@ from tests.e2e.manual.pages import (
     rewrite_block,
 )
 from tests.e2e.manual.terminal import Terminal
+
+_REMINDER = re.compile(r"^Still [a-z]+ing .*\n", re.MULTILINE)
+"""What a command says after 20 seconds, so only on a slow machine."""
 
 
 def follow(pages: list[Path], terminal: Terminal, config: pytest.Config) -> None:
@@ -51,6 +55,7 @@ def run_block(terminal: Terminal, block: ConsoleBlock) -> list[Command]:
     commands = []
     for command in block.commands:
         status, output = terminal.run(command.line, command.node)
+        output = _REMINDER.sub("", output)
         must_fail = block.fails and command is block.commands[-1]
         assert (status != 0) == must_fail, f"status {status} of {command.line}\n{output}"
         same = comparable(output) == comparable(command.output)

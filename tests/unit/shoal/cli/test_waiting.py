@@ -88,7 +88,7 @@ async def test_polls_back_off_and_slow_down_with_the_answers() -> None:
 )
 async def test_command_outlasts_an_outage_or_says_that_its_work_goes_on(wait, capsys) -> None:
     await wait(Outage(80))
-    assert "Waiting for the cluster: no leader" in capsys.readouterr().err
+    assert "Still waiting for the cluster: no leader" in capsys.readouterr().err
     with pytest.raises(Unavailable, match=r"no leader\n.*its work goes on.* `shoal .*` shows"):
         await wait(Outage(3600))
 
@@ -97,7 +97,7 @@ async def test_command_outlasts_an_outage_or_says_that_its_work_goes_on(wait, ca
 async def test_request_without_an_answer_is_mentioned_ever_more_rarely(capsys) -> None:
     await backup._now(Outage(540, hangs=True), argparse.Namespace())
     await asyncio.sleep(3600)
-    assert capsys.readouterr().err == "Waiting for ssh://m1 to respond\n" * 3
+    assert capsys.readouterr().err == "Still waiting for ssh://m1 to respond\n" * 3
 
 
 @pytest.mark.looptime
