@@ -38,7 +38,7 @@ from tests.simulation.virtual_time import VirtualClock
 
 CLUSTER = ClusterID("cluster")
 NO_STAMP = Entry().stamp
-_NO_ENGINE = EngineDescription(plugins=((OWN_CAPABILITIES[0], "IMAGE_FIRST"),))
+_ENGINE = EngineDescription(plugins=(OWN_CAPABILITIES,))
 
 
 class _MemoryJournal(Journal):
@@ -174,7 +174,7 @@ class Host:
         group: asyncio.TaskGroup,
         worker: type[Worker] = Worker,
         containers: FakeHost | None = None,
-        engine: EngineDescription = _NO_ENGINE,
+        engine: EngineDescription = _ENGINE,
     ) -> None:
         self.node = node
         self._worker = worker

@@ -12,6 +12,7 @@ from agent.network.dns.container_dns import ContainerDns
 from agent.network.dns.network_views import local_view
 from agent.network.dns.zones import NamedContainer
 from shoal.common.host.config import HostConfig
+from shoal.common.host.kept_sockets import LISTENING
 from shoal.common.host.supervisor_client import SupervisorClient
 
 
@@ -29,7 +30,7 @@ async def _serve(config: HostConfig, control: SupervisorClient) -> int:
     os.close(descriptor)
     await names.close_unclaimed()
     written = Path(config.run) / "left.new"
-    written.write_text(str(len(left)))
+    written.write_text(str(sum(not name.startswith(LISTENING) for name in left)))
     written.rename(written.with_name("left"))  # the test reads it as soon as it exists
     await names.run()
     return 0
