@@ -36,19 +36,23 @@ def service_names(view: View) -> dict[str, datetime]:
     return {service.spec.name: service.created_at - _CLOCK_SKEW for service in services}
 
 
+def _is_of_other_user(problem_id: str) -> bool:
+    """Whether a problem names another account to a caller who may not list the accounts."""
+    caller = current_caller()
+    is_of_user = problem_id.startswith(OF_USER)
+    return is_of_user and caller.is_limited and problem_id != OF_USER + caller.name
+
+
 def visible_problems(view: View, problems: tuple[Problem, ...]) -> tuple[Problem, ...]:
     """Keep the problems of the caller's services and domains, and a lost quorum.
 
     Only admins see the problems of other users.
     """
-    of_caller = OF_USER + current_caller().name
-    if current_caller().is_limited:
-        problems = tuple(
-            p for p in problems if p.id == of_caller or not p.id.startswith(OF_USER)
-        )
+    problems = tuple(p for p in problems if not _is_of_other_user(p.id))
     if not (apps := caller_apps()):
         return problems
     own = service_names(view)
+    of_caller = OF_USER + current_caller().name
     ids = {of_caller, *(f"certificate/{domain}" for domain in domains_of(view, apps))}
     kept = []
     for problem in problems:
@@ -102,6 +106,11 @@ def visible_ingress(view: View, status: IngressStatus) -> IngressStatus:
 
 def visible_alerts(view: View, status: AlertsStatus) -> AlertsStatus:
     """Keep the alerts and silences that are about the caller's services alone."""
+    status = replace(
+        status,
+        alerts=tuple(one for one in status.alerts if not _is_of_other_user(one.cause)),
+        silences=tuple(one for one in status.silences if not _is_of_other_user(one.match)),
+    )
     if not caller_apps():
         return status
     own = service_names(view)

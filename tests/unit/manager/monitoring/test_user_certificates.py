@@ -1,12 +1,17 @@
 """The warning before a user's certificate expires."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
+from manager.access.app_views import visible_alerts, visible_problems
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
+from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import Role
 from shoal.model.access.records import AppUser, User
+from shoal.model.api.alerts import AlertsStatus, SettingsSpec
+from shoal.model.audit import Caller, CallerKind
 from tests.builders import START, tables
 
 
@@ -47,3 +52,15 @@ def test_token_gets_its_own_advice_and_a_git_job_none() -> None:
     assert problem.title == "Token ci expires on 2026-04-01"
     assert problem.actions[0].command == "shoal token create --role deployer --app shop"
     assert not problems(user(90, AppUser, "git:shop", **token), 89.5)
+
+
+@pytest.mark.parametrize(
+    ("name", "role", "sees"), [("bob", "admin", 1), ("ann", "viewer", 1), ("bob", "viewer", 0)]
+)
+def test_only_admins_and_the_user_see_the_problem_and_its_alert(name, role, sees) -> None:
+    (problem,) = problems(user(365), 340)
+    alerts = (SimpleNamespace(cause=problem.id),)
+    status = AlertsStatus(alerts=alerts, channels=(), silences=(), settings=SettingsSpec())
+    with acting_as(Caller(kind=CallerKind.USER, name=name, role=role)):
+        assert len(visible_problems(tables(), (problem,))) == sees
+        assert len(visible_alerts(tables(), status).alerts) == sees
