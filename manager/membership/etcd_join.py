@@ -206,7 +206,7 @@ async def _require_former_member(member: EtcdMember, member_api: MemberAPI) -> N
     except Unavailable as error:
         raise Unavailable(f"the data key is missing, and {error}") from error
     if is_member:
-        raise StoreDamaged("The key that decrypts its secrets is missing")
+        raise StoreDamaged("The key that decrypts its secrets is missing", lacks_key=True)
 
 
 def _missing_data(member: EtcdMember, more: str = "") -> StoreDamaged:

@@ -56,11 +56,20 @@ _LEARNER_SECONDS = 60.0
 class StoreDamaged(Unavailable):
     """This host's copy is proven to be damaged: by its files if `is_in_files`.
 
-    `acknowledged` is the Raft entry that the files were required to have.
+    `acknowledged` is the Raft entry that the files were required to have. With
+    `lacks_key`, the copy itself may be intact.
     """
 
-    def __init__(self, cause: str, *, is_in_files: bool = False, acknowledged: int = 0) -> None:
+    def __init__(
+        self,
+        cause: str,
+        *,
+        is_in_files: bool = False,
+        acknowledged: int = 0,
+        lacks_key: bool = False,
+    ) -> None:
         super().__init__(cause)
+        self.lacks_key = lacks_key
         self.is_in_files = is_in_files
         self.acknowledged = acknowledged
 
@@ -79,7 +88,8 @@ class MemberAPI(Protocol):
         """Add a learner. `Unavailable`, with the reason, while another manager joins.
 
         Can be repeated after an unknown outcome or a restart: a learner with the same address
-        is replaced. `AlreadyExists` if a voting member has the address.
+        is replaced. If a voting member has the address: `AlreadyExists` if it is this node,
+        otherwise `FailedPrecondition`.
         """
         ...
 
@@ -202,7 +212,7 @@ class EtcdMembership:
     async def _add_learner(self, name: str, peer_url: str) -> AddedLearner:
         for member in await self._kv.member_list():
             if peer_url in member.peer_urls:
-                await self._remove_old_learner(member, peer_url)
+                await self._remove_old_learner(member, name, peer_url)
             elif member.is_learner:
                 await self._refuse_while_joining(member)
         try:
@@ -218,9 +228,9 @@ class EtcdMembership:
         peers = tuple(_peer(entry, added.id, name) for entry in members)
         return AddedLearner(added.id, peers)
 
-    async def _remove_old_learner(self, member: RaftMember, url: str) -> None:
+    async def _remove_old_learner(self, member: RaftMember, name: str, url: str) -> None:
         if not member.is_learner:
-            raise AlreadyExists(
+            raise (AlreadyExists if member.name == name else FailedPrecondition)(
                 f"manager {member.name or f'{member.id:x}'} is a member at {url} already: "
                 f"demote or remove that node before its host joins again"
             )

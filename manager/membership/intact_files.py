@@ -8,7 +8,7 @@ from manager.ca.authorities import Authorities
 from shoal.common.cluster.vital_files import data_key_file, keep_spare_copies, why_not_a_node
 from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
-from shoal.common.host.data_key_files import plain_key_path
+from shoal.common.host.data_key_files import plain_key_path, sealed_key_path
 from shoal.common.host.restore_request import is_restore_requested
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.model.errors import Internal, Unavailable
@@ -42,7 +42,8 @@ async def require_right_data_key(config: HostConfig, authorities: Authorities) -
     except Unavailable:  # the store has nothing to check it with
         return
     except Internal:
-        files, key = data_key_file(config), plain_key_path(config)
+        files, sealed = data_key_file(config), sealed_key_path(config)
+        key = sealed if sealed.exists() else plain_key_path(config)
         damage = DamagedFile(key, "it does not decrypt the store, which may be damaged instead")
         files.spare.unlink(missing_ok=True)  # it would replace the key that a user puts back
         while True:  # the agent ends the report when the key changes, as any key looks valid

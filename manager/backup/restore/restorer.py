@@ -265,10 +265,10 @@ class Restorer(Struct, frozen=True):
         files.mark_restore_unfinished()
         key, etcd = new_key_pem(), authorities.etcd()
         signed = etcd.sign(new_csr_pem(key), self._subject(authorities, me), self.clock.now())
-        files.save_tls(certificate=signed, key=key, roots=etcd.roots_pem)
         unlock_key = authorities.secrets().unlock_key
-        if not unlock_key:
+        if not unlock_key:  # first: the old key's spare copy must not be bound to the new CA
             files.save_data_key(data_key)
+        files.save_tls(certificate=signed, key=key, roots=etcd.roots_pem)
         files.apply_autolock(data_key, unlock_key)
 
     def _finish(self, identity: Identity) -> None:

@@ -79,6 +79,8 @@ async def serving_digests(config: HostConfig, kv: HashedKV) -> AsyncIterator[Non
         digest = _BEHIND
         if wanted <= reached:
             digest = await digest_at(kv, wanted, of_content=call.flag("content"))
+        if digest in (_BEHIND, _DISORDERED):  # two such copies must not outvote a third
+            digest += f" at {config.address}"
         return call.json(StoreDigest(hostname=config.hostname, revision=reached, digest=digest))
 
     router = Router()

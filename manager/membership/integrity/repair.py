@@ -17,6 +17,7 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.host.data_key_files import plain_key_path, sealed_key_path
 from shoal.common.host.force_new_cluster_request import (
     clear_force_new_cluster_request,
     is_force_new_cluster_requested,
@@ -41,6 +42,7 @@ class _Record(msgspec.Struct, frozen=True):
     is_in_files: bool = False
     acknowledged: int = 0
     etcd_argv: tuple[str, ...] = ()
+    lacks_key: bool = False
 
 
 async def damage_in_files(data: Path, acknowledged: int) -> StoreDamaged | None:
@@ -81,7 +83,9 @@ class Repair:
     async def begin(self, damage: StoreDamaged) -> None:
         """Record the damage and stop etcd. The next manager process calls `resume`."""
         argv = (await self._member.process()).etcd_argv
-        record = _Record(str(damage), damage.is_in_files, damage.acknowledged, argv)
+        record = _Record(
+            str(damage), damage.is_in_files, damage.acknowledged, argv, damage.lacks_key
+        )
         await self._report(self._first_problem(record.cause))
         try:
             await asyncio.to_thread(replace_file, self._file, msgspec.json.encode(record))
@@ -121,6 +125,10 @@ class Repair:
         """Whether the files are intact after all, or a user has chosen this readable copy."""
         if not self._member.has_data:
             return False
+        if record.lacks_key:
+            return (
+                plain_key_path(self._config).exists() or sealed_key_path(self._config).exists()
+            )
         is_chosen = await asyncio.to_thread(is_force_new_cluster_requested, self._config.state)
         if not record.is_in_files:
             return is_chosen

@@ -172,6 +172,8 @@ async def test_members_join_concurrently_survive_a_kill_and_rejoin(
 
         with pytest.raises(AlreadyExists, match="is a member at"):
             await one.group.add_learner("node3", "https://127.0.0.103:21484")
+        with pytest.raises(FailedPrecondition, match="node3 is a member at"):
+            await one.group.add_learner("reinstalled", "https://127.0.0.103:21484")
         third = await one.group.find(NodeID("node3"))
         with pytest.raises(FailedPrecondition, match="leaves 1 managers out of 3"):
             await one.group.remove(third.id, {"node1"})

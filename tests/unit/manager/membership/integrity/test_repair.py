@@ -10,6 +10,7 @@ from manager.membership.etcd_flags import PeerTLS
 from manager.membership.etcd_member import EtcdMember, StoreDamaged
 from manager.membership.integrity.repair import MAX_REPAIRS, Repair
 from shoal.common.host.config import HostConfig
+from shoal.common.host.data_key_files import sealed_key_path
 from shoal.common.host.force_new_cluster_request import request_force_new_cluster
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.supervisor_messages import Pids, Reply
@@ -108,3 +109,14 @@ async def test_repeated_repairs_keep_one_copy_and_pause(host: DamagedHost) -> No
     await host.damage()
     assert f"replaced {MAX_REPAIRS} times in an hour" in await host.obstacle()
     assert host.kept() == [str(MAX_REPAIRS - 1)]
+
+
+async def test_copy_is_used_again_when_its_key_is_back(host: DamagedHost) -> None:
+    (host.member.data_directory / "member").mkdir(parents=True)
+    await host.repair().begin(StoreDamaged("The key is missing", lacks_key=True))
+    host.discard.side_effect = Unavailable("no quorum")
+    assert "key is missing" in await host.obstacle()
+    sealed_key_path(host.config).parent.mkdir()
+    sealed_key_path(host.config).write_bytes(b"key")
+    await host.repair().resume()
+    assert (host.member.has_data, host.argv) == (True, ARGV)
