@@ -94,8 +94,8 @@ class CatalogFile:
         elif known.records:
             _log.warning("missing file is rebuilt", path=str(self._path))
         catalog = Catalog({**known.records, **{record.id: record for record in found}})
-        if catalog.records:
-            self.write(catalog, frees=True)
+        # Also an empty one: else the blobs of an interrupted first pull would look like images.
+        self.write(catalog, frees=True)
         return catalog
 
     def end_report(self) -> None:

@@ -40,7 +40,8 @@ from shoal.model.errors import InvalidArgument, ResourceExhausted
 _log = structlog.get_logger(__name__)
 
 _GIB = 1 << 30
-_SPARE_BYTES = 16 << 20
+_BLOCK_BYTES = 4096
+_SPARE_BYTES, _SPARE_SHARE = 16 << 20, 0.02
 _GZIP = b"\x1f\x8b"
 _PROGRESS_SECONDS = 1.0
 _SYNC_SECONDS = 2.0
@@ -162,7 +163,7 @@ class LayerStore:
                     os.utime(self._size_file(diff_id))
                 return []
             try:
-                self._check_room(known.size if known else 0)
+                self._check_room(known.size + known.members * _BLOCK_BYTES if known else 0)
                 return await self._compare_with_blob(diff_id, blob, found)
             except (ResourceExhausted, OSError) as error:
                 is_full = not isinstance(error, OSError) or disk_full_error(error) is not None
@@ -173,7 +174,8 @@ class LayerStore:
 
     def _check_room(self, size: int) -> None:
         """Keep a second copy of a layer from filling the disk."""
-        if shutil.disk_usage(self._root).free < size + _SPARE_BYTES:
+        disk = shutil.disk_usage(self._root)
+        if disk.free < size + max(_SPARE_BYTES, _SPARE_SHARE * disk.total):
             raise ResourceExhausted(
                 f"a layer in {self._root} may be damaged, and the disk has no room for the"
                 f" {size} bytes of a fresh copy"

@@ -155,7 +155,8 @@ class ImageSharingHandlers:
                 return await self._send(call, found[0].chunks, found[1], headers)
         size = self._images.blob_path(digest).stat().st_size
         if size <= _SMALL or "Range" in call.request.headers:
-            await self._images.require_whole([digest])
+            if size <= _SMALL:  # a large one takes too long; the receiver checks the digest
+                await self._images.require_whole([digest])
             chunks = complete_file(self._images.blob_path(digest)).chunks
             return await self._send(call, chunks, size, headers)
         return await self._send(

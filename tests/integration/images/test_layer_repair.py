@@ -128,7 +128,7 @@ async def test_second_verification_unpacks_nothing(host, monkeypatch):
 
 async def test_load_without_room_fails_only_for_a_changed_layer(host, monkeypatch):
     await host.store.load(pieces(archive := docker_archive(BASE)))
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=0))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=0, total=1 << 30))
     await host.store.load(pieces(archive))
     (host.layer(BASE) / "etc/a").write_bytes(b"")
     with pytest.raises(ResourceExhausted, match="may be damaged, and the disk has no room"):
@@ -242,3 +242,11 @@ async def test_blob_that_a_save_finds_damaged_is_fetched_in_the_background(host,
             await host.saved(pulled)
         await asked.wait()
         running.cancel()
+
+
+async def test_blobs_of_an_interrupted_first_load_are_no_lost_images(host, tmp_path):
+    await host.store.load(pieces(docker_archive(BASE)))
+    new = await Host(tmp_path / "new").start()
+    shutil.copytree(host.images / "blobs", new.images / "blobs", dirs_exist_ok=True)
+    await new.start()
+    assert (new.problems(), list(new.store.list())) == ((), [])
