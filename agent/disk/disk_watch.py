@@ -20,7 +20,7 @@ from shoal.model.api.problems import ProblemKind, Severity
 
 _LOOK_SECONDS = 5.0
 _WRITE_SECONDS = 20.0
-"""The interval of test writes while all is well; each one wears flash memory a little."""
+"""The interval of test writes on healthy disks; each one wears flash memory a little."""
 _EFFECTS = (
     "Running containers are left alone, but no task can start and no image can be pulled."
 )
@@ -47,7 +47,7 @@ class DiskWatch:
             await asyncio.sleep(_LOOK_SECONDS)
 
     def check(self) -> bool:
-        """Write to each disk, and report or end its problem; return whether all are well."""
+        """Write to each disk, and report or end its problem; return whether all are healthy."""
         found = [problem for disk in self._disks() if (problem := self._problem_of(disk))]
         self._problems.report_all(OF_DISK, found)
         return not found

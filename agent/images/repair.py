@@ -1,4 +1,4 @@
-"""Repairs images in the background, one at a time. It does nothing while all is well.
+"""Repairs images in the background, one at a time. It does nothing without damage.
 
 It verifies the images whose tasks keep failing, and fetches lost blobs from other nodes or the
 registry.

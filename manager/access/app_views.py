@@ -108,8 +108,8 @@ def visible_alerts(view: View, status: AlertsStatus) -> AlertsStatus:
     """Keep the alerts and silences that are about the caller's services alone."""
     status = replace(
         status,
-        alerts=tuple(one for one in status.alerts if not _is_of_other_user(one.cause)),
-        silences=tuple(one for one in status.silences if not _is_of_other_user(one.match)),
+        alerts=tuple(a for a in status.alerts if not _is_of_other_user(a.cause)),
+        silences=tuple(s for s in status.silences if not _is_of_other_user(s.match)),
     )
     if not caller_apps():
         return status
