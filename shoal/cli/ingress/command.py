@@ -100,11 +100,13 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
             lambda: floating_ip.set_floating_ip(client, address),
             "The ingress is on, but the floating IP may not be set",
         )
+    status = await await_address_checks(cluster, status)
+    # Read last, because the holder can change while nodes start.
     is_new = bool(address) or not before.on
     floating = await (floating_ip.await_holder if is_new else floating_ip.floating_progress)(
         client
     )
-    _print(await await_address_checks(cluster, status))
+    _print(status)
     floating_ip.print_floating_ip(floating)
     return 0
 

@@ -18,6 +18,8 @@ from shoal.model.ingress.floating_ip import (
 from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _WAIT_SECONDS, _STANDBY_SECONDS = 60.0, 10.0
+_STEADY_SECONDS = 2.0
+"""Nodes that start together can take the address from each other in their first election."""
 
 
 async def floating_status(client: Client) -> FloatingIPStatus:
@@ -76,12 +78,16 @@ async def set_floating_ip(client: Client, address: str) -> None:
 async def await_holder(client: Client) -> FloatingIPStatus:
     """Wait until one node holds the floating IP, if there is one, and the others stand by."""
     started, pace = monotonic(), Pace()
+    last, held_since = None, started
     while (status := await floating_progress(client)).is_active:
         waited = monotonic() - started
+        if last is None or status.holders != last.holders:
+            last, held_since = status, monotonic()
         is_starting = any(node.is_starting for node in status.nodes)
         if len(status.holders) == 1 and (not is_starting or waited >= _STANDBY_SECONDS):
-            break
-        if waited >= _WAIT_SECONDS:
+            if monotonic() - held_since >= _STEADY_SECONDS or waited >= _WAIT_SECONDS:
+                break
+        elif waited >= _WAIT_SECONDS:
             raise FailedPrecondition(_failure(status))
         await pace.pause()
     return status
