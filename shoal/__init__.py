@@ -1,11 +1,27 @@
 """The model, tools, supervisor and CLI that Shoal's programs share."""
 
+import os
 import sys
+from types import TracebackType
 
 __version__ = "0.5.0"
 
 if sys.platform == "win32":
     sys.exit("Shoal does not run on Windows itself. Install it inside WSL: `wsl --install`.")
+
+
+def _report_failed_start(
+    kind: type[BaseException], error: BaseException, traceback: TracebackType | None
+) -> None:
+    sys.__excepthook__(kind, error, traceback)
+    import runpy  # importing from this package would fail again if the error was in this file
+
+    module = runpy.run_path(os.path.join(os.path.dirname(__file__), "failed_start.py"))
+    module["answer_waiting_clients"](error, os.environ)
+
+
+if "LISTEN_PID" in os.environ:  # before any import that a damaged file could break
+    sys.excepthook = _report_failed_start
 
 if not (sys.flags.isolated and sys.flags.no_site):  # `isolated_python` scripts use no asyncio
     from shoal import asyncio_timeout_fix

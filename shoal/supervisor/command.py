@@ -1,6 +1,7 @@
 """The command `shoal host` and its flags. `shoal.cli.__main__` imports it by name."""
 
 import argparse
+import os
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -8,14 +9,15 @@ from typing import Any
 
 from typing_extensions import override
 
+from shoal.common.clock import monotonic
 from shoal.common.host.config import DEFAULT_FILE, load_config
 from shoal.common.host.release_files import REFUSED_STATUS, check_release
 from shoal.common.log import set_up_logging
 from shoal.model.errors import FailedPrecondition
-from shoal.supervisor.error_responder import answering_failed_start
 from shoal.supervisor.processes import Programs
 from shoal.supervisor.run import run_supervisor
 
+_START_SECONDS = 60.0
 _PORTS = {
     "--port": "gRPC API of the managers (2377)",
     "--join-port": "port for joining nodes (2378)",
@@ -101,8 +103,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def run(arguments: argparse.Namespace) -> int:
     """Run the supervisor until a signal stops it."""
-    with answering_failed_start():
+    environment, began = dict(os.environ), monotonic()  # `Systemd` removes its variables
+    try:
         return _run(vars(arguments))
+    except Exception as error:
+        if monotonic() - began < _START_SECONDS:
+            from shoal.failed_start import answer_waiting_clients
+
+            answer_waiting_clients(error, environment)
+        raise
 
 
 def _run(flags: dict[str, Any]) -> int:

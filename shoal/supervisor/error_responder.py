@@ -1,4 +1,4 @@
-"""Answers API clients with the cause while the agent or the supervisor keeps crashing.
+"""Answers API clients with the cause while the agent keeps crashing.
 
 The listening sockets outlive the agent, so clients would otherwise wait forever. Nothing here
 blocks: the supervisor's loop polls `descriptors` and calls `serve`.
@@ -6,19 +6,14 @@ blocks: the supervisor's loop polls `descriptors` and calls `serve`.
 
 import contextlib
 import os
-import select
 import socket
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable
 
 import msgspec
 
 from shoal.common.clock import monotonic
-from shoal.common.error_text import printable
-from shoal.common.host.kept_sockets import LISTENING
-from shoal.supervisor.systemd import passed_descriptors
 
 _MAX_CLIENTS = 256
-_START_SECONDS = 60.0
 _WAIT_SECONDS = 3.0
 """How long a client may take to begin its request, and then to close the connection."""
 
@@ -102,32 +97,3 @@ class ErrorResponder:
             f"Content-Length: {len(body)}\r\nConnection: close\r\n\r\n"
         )
         return head.encode() + (body if has_body else b"")
-
-
-@contextlib.contextmanager
-def answering_failed_start() -> Iterator[None]:
-    """If the supervisor fails early, answer the clients on the sockets that systemd keeps."""
-    passed, began = passed_descriptors(), monotonic()
-    try:
-        yield
-    except Exception as error:
-        if monotonic() - began < _START_SECONDS:
-            responder = ErrorResponder()
-            responder.respond_on(
-                (passed[name] for name in passed if name.startswith(LISTENING)),
-                f"Shoal cannot start: {printable(str(error))}. See `journalctl -u shoal` on"
-                " that host",
-            )
-            _serve_waiting(responder)
-        raise
-
-
-def _serve_waiting(responder: ErrorResponder) -> None:
-    end = monotonic() + _WAIT_SECONDS
-    while monotonic() < end:
-        poll = select.poll()
-        for descriptor in responder.descriptors:
-            poll.register(descriptor, select.POLLIN)
-        if not (ready := dict(poll.poll(100))) and responder.deadline is None:
-            return
-        responder.serve(ready)

@@ -21,8 +21,8 @@ _FIRST_DESCRIPTOR = 3
 """Number of the first descriptor that systemd passes, by convention."""
 
 
-def passed_descriptors() -> dict[str, int]:
-    """Return the descriptors that systemd has passed, by name. `Systemd` takes them over."""
+def _passed_descriptors() -> dict[str, int]:
+    """Return the descriptors that systemd has passed, by name."""
     owner, count, names = (os.environ.get(name, "") for name in _PASSED_VARIABLES)
     if owner != str(os.getpid()) or not names:
         return {}
@@ -39,7 +39,7 @@ class Systemd:
 
     def __init__(self) -> None:
         self._address = os.environ.pop(_NOTIFY_VARIABLE, "")
-        self.passed = passed_descriptors()
+        self.passed = _passed_descriptors()
         for name in _PASSED_VARIABLES:
             os.environ.pop(name, None)
         for descriptor in self.passed.values():

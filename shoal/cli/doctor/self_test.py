@@ -1,13 +1,17 @@
 """Has a host's agent run its self-test, also for `cluster create` and `node add`."""
 
 import asyncio
+import socket
 from collections.abc import Iterable
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from pathlib import Path
+
+import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
+from shoal.common.engine_http import blocking_client
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.self_test import SelfTestStep
@@ -16,11 +20,16 @@ from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.releases import series
 
 _FIRST_SERIES = (0, 4)
+_ANSWER_SECONDS = 5.0
 _SECONDS = 600  # the agent limits each step
 
 
 class _Platform(SwarmJSON, frozen=True):
     name: str
+
+
+class _Error(msgspec.Struct):
+    message: str
 
 
 class _Version(SwarmJSON, frozen=True):
@@ -29,16 +38,30 @@ class _Version(SwarmJSON, frozen=True):
 
 def self_test(host: CheckedHost) -> Iterable[Finding]:
     """Test the host that this command runs on."""
-    socket = str(Path(host.config.run) / "docker.sock")
+    path = str(Path(host.config.run) / "docker.sock")
     if ask_agent(host, docker_routes.VERSION.path()) is None:
-        says = f"no container was tried: Shoal does not respond at {socket}"
-        return [warning(says, "run `systemctl start shoal`, then `shoal doctor` as root")]
+        return [_why_no_answer(path)]
 
     async def run() -> list[Finding]:
-        async with aclosing(Client(f"unix://{socket}", socket)) as client:
+        async with aclosing(Client(f"unix://{path}", path)) as client:
             return await run_self_test(client)
 
     return asyncio.run(run())
+
+
+def _why_no_answer(path: str) -> Finding:
+    """A stopped host refuses connections. One that accepts them is failing."""
+    says = f"no container was tried: Shoal does not respond at {path}"
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(_ANSWER_SECONDS)
+        try:
+            connection.connect(path)
+        except OSError:
+            return warning(says, "run `systemctl start shoal`, then `shoal doctor` as root")
+        with suppress(OSError, msgspec.DecodeError):
+            body = blocking_client.get(connection, docker_routes.VERSION.path()).body
+            says += f": {printable(msgspec.json.decode(body, type=_Error).message)}"
+    return problem(says, "see the host's log: `journalctl -u shoal`")
 
 
 async def run_self_test(client: Client) -> list[Finding]:
