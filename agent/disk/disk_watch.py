@@ -8,6 +8,7 @@ import asyncio
 import errno
 import os
 import tempfile
+import threading
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from shlex import quote
@@ -21,6 +22,7 @@ from shoal.model.api.problems import ProblemKind, Severity
 _LOOK_SECONDS = 5.0
 _WRITE_SECONDS = 20.0
 """The interval of test writes on healthy disks; each one wears flash memory a little."""
+_STALL_SECONDS = 20.0
 _EFFECTS = (
     "Running containers are left alone, but no task can start and no image can be pulled."
 )
@@ -61,6 +63,9 @@ class DiskWatch:
         yield from (part for part in self._parts if os.path.ismount(part) or part.is_symlink())
 
     def _problem_of(self, directory: Path) -> HostProblem | None:
+        # Not a timer of the event loop, which may be waiting for the same disk.
+        alarm = threading.Timer(_STALL_SECONDS, self._problems.report, [_stalled(directory)])
+        alarm.start()
         try:
             with tempfile.TemporaryFile(dir=directory, buffering=0) as file:
                 file.write(b"0")
@@ -69,7 +74,22 @@ class DiskWatch:
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
                 return _unwritable(directory, error)
             return _full(directory, error)
+        finally:
+            alarm.cancel()
+            alarm.join()
         return None
+
+
+def _stalled(directory: Path) -> HostProblem:
+    return HostProblem(
+        id=f"{OF_DISK}stalled{directory}",
+        kind=ProblemKind.DISK_FILLING,
+        severity=Severity.ERROR,
+        title=f"The disk of {directory} does not respond",
+        reason=f"A write to it has not returned for {_STALL_SECONDS:.0f} s. {_EFFECTS} Shoal"
+        " recovers by itself when the disk responds again.",
+        remedies=(_KERNEL_LOG,),
+    )
 
 
 def _full(directory: Path, error: OSError) -> HostProblem:

@@ -2,10 +2,12 @@
 
 import errno
 import os
+import threading
 from pathlib import Path
 
 import pytest
 
+from agent.disk import disk_watch
 from agent.disk.disk_watch import DiskWatch
 from shoal.common.host.host_problems import HostProblems
 
@@ -27,3 +29,22 @@ def test_refused_write_is_named_until_it_works(tmp_path: Path, monkeypatch, numb
     assert [problem.title for problem in problems.all()] == [f"The disk of {disk} {state}"]
     assert watch.check()
     assert (problems.all(), list(disk.iterdir())) == ((), [])
+
+
+def test_blocked_write_is_named_until_it_returns(tmp_path: Path, monkeypatch):
+    problems, is_reported, titles = HostProblems(tmp_path / "run"), threading.Event(), []
+
+    def report(problem) -> None:
+        HostProblems.report(problems, problem)
+        is_reported.set()
+
+    def block(_: int) -> None:
+        is_reported.wait(5)
+        titles.extend(problem.title for problem in problems.all())
+
+    monkeypatch.setattr(problems, "report", report)
+    monkeypatch.setattr(os, "fdatasync", block)
+    monkeypatch.setattr(disk_watch, "_STALL_SECONDS", 0.01, raising=False)
+    assert DiskWatch(tmp_path, [], problems).check()
+    assert titles == [f"The disk of {tmp_path} does not respond"]
+    assert problems.all() == ()
