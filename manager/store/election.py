@@ -29,6 +29,8 @@ from shoal.model import errors
 
 _log = structlog.get_logger(__name__)
 
+_JOIN_SECONDS = 60.0
+
 
 class Candidate(Struct, frozen=True):
     """The leader key's value: a manager's node ID and gRPC address.
@@ -106,6 +108,7 @@ class Election:
         self._leader_since = 0.0
         self._takeovers = 0
         self._no_takeover_before = 0.0
+        self._voter_expected_until = float("-inf")
 
     @property
     def epoch(self) -> int:
@@ -127,6 +130,14 @@ class Election:
         if not epoch:
             raise errors.Unavailable("this manager is not the leader", retry_after=1.0)
         return kv.CreateRevisionIs(LEADER_KEY, epoch)
+
+    def expect_voter(self) -> bool:
+        """Give up the only voter's long lease for a while. Return whether that has happened.
+
+        A new voter of 0.4 or earlier would wait for the end of that lease if the leader hung.
+        """
+        self._voter_expected_until = monotonic() + _JOIN_SECONDS
+        return self._leader is None or not self._leader.candidate.is_alone
 
     async def changed(self, known: Leader | None) -> Leader | None:
         """Wait until the leader differs from `known`. Return the new one, or None."""
@@ -214,6 +225,7 @@ class Election:
             self._store,
             self._circumstances,
             lambda is_alone: json.encode(replace(self._me, is_alone=is_alone)),
+            lambda: monotonic() < self._voter_expected_until,
         )
         try:
             epoch = await self._acquire(held)
