@@ -117,7 +117,8 @@ def _own_certificates(m: ManagerParts) -> OwnCertificates:
 
 def _own_clock(m: ManagerParts, _: Context) -> Reconcile:
     config, reports = m.host.config, m.operations.clock_reports
-    own = own_clock.OwnClock(m.node, m.memory, m.clock, HostProblems(config.run), reports)
+    first, problems = m.host.identity.first, HostProblems(config.run)
+    own = own_clock.OwnClock(first, m.memory, m.clock, problems, reports)
     check = partial(own.check, _own_certificates(m))
     return partial(manager_addresses.unless_elsewhere, m.memory, m.node, config.address, check)
 

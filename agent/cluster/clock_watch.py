@@ -49,6 +49,7 @@ class ClockWatch:
         self._clock = clock
         self._on_change = on_change
         self._skew: ClockSkew | None = None
+        self._challenges: dict[str, str] = {}
         self._interval = CLOCK_SECONDS
         self._known_start = self._wall_start()
 
@@ -97,12 +98,13 @@ class ClockWatch:
         return [skew for task in asked if (skew := task.result()) is not None]
 
     async def _ask(self, manager: str, report: ClockSkew | None) -> ClockSkew | None:
-        sent_at = monotonic()
+        sent_at, challenge = monotonic(), self._challenges.pop(manager, "")
         try:
-            answer = await ask_time(manager, self._current.get(), report)
+            answer = await ask_time(manager, self._current.get(), report, challenge)
         except ClusterError as error:  # it is down, or older than 0.5
             _log.debug("clock not compared", manager=manager, reason=str(error))
             return None
+        self._challenges[manager] = answer.challenge
         self._interval = min(max(answer.next_seconds, CLOCK_SECONDS), _LONGEST_SECONDS)
         ahead = self._clock.now().timestamp() - answer.time
         # The manager has read its clock at some time during the request.

@@ -153,12 +153,16 @@ class NodeRegistrar:
         interval = max(CLOCK_SECONDS, sum(1 for _ in self._memory.nodes()))
         if (skew := request.skew) is not None:
             certificate = self._own_certificate(request.certificate.encode(), "certificate")
-            if not _has_signed(certificate, signed_part(skew), request.signature):
+            if not _has_signed(
+                certificate, signed_part(skew, request.challenge), request.signature
+            ):
                 raise Unauthenticated("the report is not signed by the certificate's key")
             if not is_ip_address(skew.manager) or abs(skew.seconds) > _LARGEST_SKEW:
                 raise InvalidArgument("the report needs a manager's IP address and a real time")
-            self.clock_reports.note(self._node_of(certificate).id, skew_problem(skew), interval)
-        return ClockAnswer(time=self._clock.now().timestamp(), next_seconds=interval)
+            node = self._node_of(certificate).id
+            self.clock_reports.note(node, skew_problem(skew), interval, request.challenge)
+        now, challenge = self._clock.now().timestamp(), self.clock_reports.challenge()
+        return ClockAnswer(time=now, next_seconds=interval, challenge=challenge)
 
     def _own_certificate(self, pem: bytes, what: str) -> x509.Certificate:
         """Return a certificate if the cluster's CA has signed it, whatever its dates are."""

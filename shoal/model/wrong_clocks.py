@@ -9,12 +9,14 @@ from shoal.model.api.problems import ProblemKind, Severity
 
 MAX_SKEW = timedelta(seconds=60)
 """A larger difference between two hosts' clocks is a problem."""
-SKEW, BEHIND = "clock/skew", "clock/behind"
+SKEW, BEHIND, JUMPED = "clock/skew", "clock/behind", "clock/jumped"
 SET_CLOCK = Remedy(
     label="Set the clock with NTP; Shoal then recovers by itself",
     command="timedatectl set-ntp true",
 )
 _HOUR = 3600
+_LARGEST_STEP = 30 * 24 * _HOUR
+"""A smaller step forward may follow a suspension of the machine."""
 _UNITS = (("days", 24 * _HOUR), ("hours", _HOUR), ("minutes", 60))
 
 
@@ -58,4 +60,24 @@ def before_cluster_problem(now: datetime, created_at: datetime) -> HostProblem |
         " clock is wrong now, so certificates may be refused, or it was ahead then, and this"
         " warning ends at that time.",
         remedies=(SET_CLOCK,),
+    )
+
+
+def jump_problem(now: datetime, earliest: datetime, latest: datetime) -> HostProblem | None:
+    """Return a problem if an unsynchronized clock is far from the times that were expected."""
+    if (seconds := (earliest - now).total_seconds()) > _HOUR:
+        side = "back"
+    elif (seconds := (now - latest).total_seconds()) > _LARGEST_STEP:
+        side = "ahead"
+    else:
+        return None
+    return HostProblem(
+        id=JUMPED,
+        kind=ProblemKind.CERTIFICATE,
+        severity=Severity.WARNING,
+        title=f"The clock has jumped {side} by {amount(seconds)}, and NTP does not confirm it",
+        reason="If the date is wrong, certificates may be refused, and schedules run at wrong"
+        " times. If it is right, because it was corrected or the host was off for months, this"
+        " warning ends in a day or with `shoal restart`.",
+        remedies=(Remedy(label="Check the date", command="date -u"), SET_CLOCK),
     )

@@ -16,6 +16,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.cluster.join_wire import ROOTS_PATH, joining_address
 from shoal.common.cluster.known_managers import load_managers
 from shoal.common.engine_http import blocking_client
+from shoal.common.pki.certificates import find_root, load_chain
 from shoal.common.pki.identity import Identity, IdentityStore
 from shoal.common.pki.tls import clock_reading_context
 from shoal.model.errors import Internal, NotFound
@@ -67,7 +68,24 @@ def certificate(host: CheckedHost) -> Iterable[Finding]:
     found = _identity(host)
     if isinstance(found, Finding):
         return [found]
-    return [judge_dates(found.not_before, found.not_after, SystemClock().now())]
+    now = SystemClock().now()
+    root = find_root(load_chain(found.certificate_pem), load_chain(found.roots_pem))
+    if root is not None and now < root.not_valid_before_utc:
+        return [_root_of_the_future(root.not_valid_before_utc)]
+    return [judge_dates(found.not_before, found.not_after, now)]
+
+
+def _root_of_the_future(begins: datetime) -> Finding:
+    """Versions before 0.5 dated the root by their clock. A new root is valid from 1970."""
+    return problem(
+        f"the cluster's root certificate is valid from {begins.isoformat()}: the clock is"
+        " behind, or was ahead when the cluster was created",
+        "correct the clock if it is wrong. If it is right, replace the root: set the clocks of"
+        " all nodes to an hour after that time (`timedatectl set-ntp false; date -s TIME`), run"
+        " `docker swarm ca --rotate` on a manager, and set them back (`timedatectl set-ntp"
+        " true`). The join tokens change, and a scheduled backup in between may delete older"
+        " backups as expired",
+    )
 
 
 def judge_dates(begins: datetime, ends: datetime, now: datetime) -> Finding:

@@ -249,15 +249,19 @@ async def renew_expired(manager: str, identity: Identity) -> Identity:
     )
 
 
-async def ask_time(manager: str, identity: Identity, skew: ClockSkew | None) -> ClockAnswer:
-    """Read a manager's clock, and tell it about a known difference."""
+async def ask_time(
+    manager: str, identity: Identity, skew: ClockSkew | None, challenge: str
+) -> ClockAnswer:
+    """Read a manager's clock, and report a known difference with its last `challenge`."""
     request = ClockRequest()
     if skew is not None:
-        signature = load_key(identity.key_pem).sign(
-            signed_part(skew), ec.ECDSA(hashes.SHA256())
+        key = load_key(identity.key_pem)
+        request = ClockRequest(
+            skew=skew,
+            challenge=challenge,
+            certificate=identity.certificate_pem.decode(),
+            signature=key.sign(signed_part(skew, challenge), ec.ECDSA(hashes.SHA256())),
         )
-        certificate = identity.certificate_pem.decode()
-        request = ClockRequest(skew=skew, certificate=certificate, signature=signature)
     body, context = msgspec.json.encode(request), clock_reading_context(identity.roots_pem)
     return await _call(manager, "POST", CLOCK_PATH, body, context, ClockAnswer)
 

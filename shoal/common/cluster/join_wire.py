@@ -76,23 +76,28 @@ class RenewalRequest(Struct, frozen=True, kw_only=True):
 
 
 class ClockRequest(Struct, frozen=True, kw_only=True):
-    """Request to `CLOCK_PATH`. A node that reports a `skew` signs it with its own key."""
+    """Request to `CLOCK_PATH`. A node that reports a `skew` signs it with its own key.
+
+    `challenge` is from this manager's last answer.
+    """
 
     skew: ClockSkew | None = None
+    challenge: str = ""
     certificate: str = ""
     signature: bytes = b""
 
 
 class ClockAnswer(Struct, frozen=True, kw_only=True):
-    """The manager's Unix time, and when to ask again."""
+    """The manager's Unix time, and when to ask again. `challenge` dates a report."""
 
     time: float
     next_seconds: float
+    challenge: str = ""
 
 
-def signed_part(skew: ClockSkew) -> bytes:
+def signed_part(skew: ClockSkew, challenge: str) -> bytes:
     """Return what the signature of a `ClockRequest` covers."""
-    return f"shoal clock skew\0{skew.seconds}\0{skew.manager}".encode()
+    return f"shoal clock skew\0{skew.seconds}\0{skew.manager}\0{challenge}".encode()
 
 
 class CertificateAnswer(Struct, frozen=True, kw_only=True):

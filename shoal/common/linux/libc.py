@@ -37,6 +37,7 @@ _OPEN_TREE, _MOVE_MOUNT = 428, 429
 _OPEN_TREE_CLONE, _AT_RECURSIVE = 0x1, 0x8000
 _FROM_EMPTY_PATH, _TO_SYMLINKS = 0x4, 0x10
 _KEEP_SIZE, _PUNCH_HOLE = 0x1, 0x2
+_MAX_ERROR, _UNSYNCHRONIZED_ERROR = 3, 16_000_000
 
 StrPath = str | os.PathLike[str]
 
@@ -107,6 +108,12 @@ def become_io_flusher() -> None:
     """Keep the calling thread and its later children from waiting for I/O to free memory."""
     zero = ctypes.c_ulong(0)
     check(LIBC.prctl(_PR_SET_IO_FLUSHER, ctypes.c_ulong(1), zero, zero, zero), "prctl")
+
+
+def is_clock_synchronized() -> bool:
+    """Whether an NTP client vouches for the clock, by the rule of `timedatectl`."""
+    timex = (ctypes.c_long * 32)()  # its modes are 0, so this only reads
+    return bool(LIBC.adjtimex(timex) >= 0 and timex[_MAX_ERROR] < _UNSYNCHRONIZED_ERROR)
 
 
 def punch_hole(descriptor: int, offset: int, length: int) -> None:

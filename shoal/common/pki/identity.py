@@ -206,11 +206,12 @@ class CurrentIdentity:
 
     Servers read it at each handshake, so a new one takes effect at once. Clients with open
     connections wait for `changed` and connect again. `get` may be called from any thread
-    (gRPC's handshakes do), `replace` only on the event loop.
+    (gRPC's handshakes do), `replace` only on the event loop. `first` is the one that the
+    process began with.
     """
 
     def __init__(self, identity: Identity) -> None:
-        self._identity = identity
+        self.first = self._identity = identity
         self._replaced = asyncio.Event()
 
     def get(self) -> Identity:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -169,17 +170,38 @@ def test_root_and_etcd_certificate_of_a_wrong_clock_are_valid_later(years: int) 
         assert certificate.not_valid_before_utc < now < certificate.not_valid_after_utc
 
 
+SKEW = ClockSkew(seconds=-7300, manager="10.0.0.1")
+
+
+def clock_report(there: Scene, identity: Identity, key: bytes = b"") -> ClockRequest:
+    challenge = there.joining.compare_clock(ClockRequest()).challenge
+    signer = load_key(key or identity.key_pem)
+    return ClockRequest(
+        skew=SKEW,
+        challenge=challenge,
+        certificate=identity.certificate_pem.decode(),
+        signature=signer.sign(signed_part(SKEW, challenge), ec.ECDSA(hashes.SHA256())),
+    )
+
+
+async def test_repeated_clock_report_has_no_effect() -> None:
+    async with scene(node("n2")) as there, scene(node("n2")) as elsewhere:
+        mine, reports = there.expired(), there.joining.clock_reports
+        request = clock_report(there, mine)
+        for seconds, is_kept in ((0, True), (60, True), (20, False), (3600, False)):
+            await asyncio.sleep(seconds)
+            there.joining.compare_clock(request)
+            assert bool(reports.current()) == is_kept
+        fresh = replace(request, challenge=clock_report(there, mine).challenge)
+        for refused in (fresh, clock_report(elsewhere, mine)):
+            with pytest.raises(Unauthenticated):
+                there.joining.compare_clock(refused)
+        assert not reports.current()
+
+
 async def test_clock_report_needs_the_key_of_a_node_of_the_cluster() -> None:
-    skew = ClockSkew(seconds=-7300, manager="10.0.0.1")
-
-    def report(identity: Identity, key: bytes = b"") -> ClockRequest:
-        signer = load_key(key or identity.key_pem)
-        signature = signer.sign(signed_part(skew), ec.ECDSA(hashes.SHA256()))
-        certificate = identity.certificate_pem.decode()
-        return ClockRequest(skew=skew, certificate=certificate, signature=signature)
-
     async with scene(node("n2")) as there:
-        mine = there.expired()
+        mine, skew, report = there.expired(), SKEW, partial(clock_report, there)
         for request, error in (
             (report(mine, new_key_pem()), Unauthenticated),
             (replace(report(mine), skew=replace(skew, seconds=1)), Unauthenticated),
