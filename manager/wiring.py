@@ -38,7 +38,8 @@ from manager.ingress.delivery import IngressDelivery
 from manager.ingress.dns.outside import DnsOutside
 from manager.ingress.service_probes import ProbeService
 from manager.leader import Leadership
-from manager.membership.etcd_member import EtcdMember, EtcdMembership
+from manager.membership.etcd_member import EtcdMember
+from manager.membership.etcd_membership import EtcdMembership
 from manager.membership.leader_failover import reset_grace
 from manager.membership.members_service import ManagerList
 from manager.membership.port_probe import Probe, TimedProbe

@@ -13,13 +13,8 @@ from typing import NoReturn, TypeVar
 import structlog
 
 from manager.membership.etcd_flags import Peer
-from manager.membership.etcd_member import (
-    AddedLearner,
-    EtcdMember,
-    MemberAPI,
-    StoreDamaged,
-    manager_info,
-)
+from manager.membership.etcd_member import EtcdMember, StoreDamaged, manager_info
+from manager.membership.etcd_membership import AddedLearner, MemberAPI
 from manager.membership.secret_files import ManagerFiles
 from manager.store.kv import Status
 from proto import ca_pb2, ca_pb2_grpc, members_pb2, members_pb2_grpc

@@ -1,19 +1,17 @@
-"""The etcd member of this host: start, join as a learner, promotion, removal.
+"""The etcd member of this host: create, start, join as a learner, recover, stop.
 
 The host's supervisor (`shoal.supervisor`) runs the etcd process and keeps it when the manager
-restarts. `EtcdMember` is the member of this host. `EtcdMembership` changes the list of members,
-on a manager that is one already; joining managers call it through `MemberAPI`. Built by
-`manager.__main__` and `manager.active_manager`.
+restarts. `manager.membership.etcd_membership` changes the list of members.
 """
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from typing import Protocol
 
 import structlog
-from msgspec import Struct, structs
+from msgspec import structs
 
 from manager.membership.etcd_flags import (
     DATA_DIRECTORY,
@@ -24,14 +22,13 @@ from manager.membership.etcd_flags import (
     peer_url,
     snapshot_entries_of,
 )
+from manager.membership.etcd_membership import RETRY_SECONDS, AddedLearner, MemberAPI
 from manager.store.kv import KV, Status
-from manager.store.kv import Member as RaftMember
-from shoal.common.clock import monotonic
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_known_bugs import Version
 from shoal.common.host.etcd_programs import choose_etcd
 from shoal.common.host.supervisor_messages import Reply
-from shoal.model.errors import AlreadyExists, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.objects import ManagerInfo
@@ -47,10 +44,6 @@ _ENVIRONMENT = {"GOGC": "50", "GOMAXPROCS": "1"}
 _START_SECONDS = 30.0
 _JOIN_SECONDS = 180.0
 _POLL_SECONDS = 0.02
-_RETRY_SECONDS = 0.25
-# A joining manager requests its promotion four times a second; after this timeout it is
-# considered gone.
-_LEARNER_SECONDS = 60.0
 
 
 class StoreDamaged(Unavailable):
@@ -72,34 +65,6 @@ class StoreDamaged(Unavailable):
         self.lacks_key = lacks_key
         self.is_in_files = is_in_files
         self.acknowledged = acknowledged
-
-
-class AddedLearner(Struct, frozen=True):
-    """The id of a new learner, and all members including it."""
-
-    member: int
-    peers: tuple[Peer, ...]
-
-
-class MemberAPI(Protocol):
-    """The etcd membership changes that a joining manager requests from existing ones."""
-
-    async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
-        """Add a learner. `Unavailable`, with the reason, while another manager joins.
-
-        Can be repeated after an unknown outcome or a restart: a learner with the same address
-        is replaced. If a voting member has the address: `AlreadyExists` if it is this node,
-        otherwise `FailedPrecondition`.
-        """
-        ...
-
-    async def promote(self, member: int) -> None:
-        """Make a learner a voter; Unavailable until it is in sync, NotFound if removed."""
-        ...
-
-    async def has_member(self, peer_url: str) -> bool:
-        """Whether a member, voting or not, has this address."""
-        ...
 
 
 class EtcdHost(Protocol):
@@ -124,141 +89,6 @@ def manager_info(config: HostConfig, member: int) -> ManagerInfo:
         join_addr=host_and_port(config.address, config.join_port),
         member=f"{member:x}",
     )
-
-
-def removal_refusal(
-    members: Sequence[RaftMember], target: int, reachable: Collection[str]
-) -> str:
-    """Return why a member cannot be removed now, or ""; `reachable` are names of members."""
-    voters = [member for member in members if not member.is_learner]
-    if target not in {member.id for member in voters}:
-        return ""
-    rest = [member for member in voters if member.id != target]
-    if not rest:
-        return "attempting to demote the last manager of the swarm"
-    alive = sum(member.name in reachable for member in rest)
-    needed = len(rest) // 2 + 1
-    if alive >= needed:
-        return ""
-    return (
-        "can't remove member from the raft: this would result in a loss of quorum: "
-        f"Removing this node leaves {alive} managers out of {len(voters)}, and the remaining "
-        f"{len(rest)} need {needed}. Without a Raft quorum your swarm will be inaccessible"
-    )
-
-
-class EtcdMembership:
-    """Implements `MemberAPI` on an existing member: adds, promotes and removes etcd members."""
-
-    def __init__(self, kv: KV) -> None:
-        self._kv = kv
-        self._last_asked: dict[int, float] = {}
-        # Held across awaits on purpose: Raft drops a membership change while another one is in
-        # progress, and the caller would only see a timeout. Two managers can still conflict;
-        # then the change is requested again.
-        self._lock = asyncio.Lock()
-
-    async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
-        async with self._lock:
-            return await self._add_learner(name, peer_url)
-
-    async def promote(self, member: int) -> None:
-        self._last_asked[member] = monotonic()
-        try:
-            async with self._lock:
-                await self._kv.member_promote(member)
-        except FailedPrecondition as error:
-            if await self._is_voter(member):
-                return
-            raise Unavailable(
-                f"the joining manager has not caught up yet: {error}",
-                retry_after=_RETRY_SECONDS,
-            ) from error
-
-    async def has_member(self, peer_url: str) -> bool:
-        return any(peer_url in member.peer_urls for member in await self._kv.member_list())
-
-    async def remove(self, member: int, reachable: Collection[str]) -> None:
-        """Remove a member permanently; do nothing if it is already gone.
-
-        `reachable` are the names (node ids) of the managers that are up now.
-        `FailedPrecondition` if the others would have no quorum; `Unavailable` for some seconds
-        after one of them came back.
-        """
-        async with self._lock:
-            members = await self._kv.member_list()
-            if member not in {other.id for other in members}:
-                return
-            if refusal := removal_refusal(members, member, reachable):
-                raise FailedPrecondition(refusal)
-            try:
-                await self._kv.member_remove(member)
-            except FailedPrecondition as error:
-                # The quorum is there, but etcd counts only members that were connected for 5 s.
-                raise Unavailable(
-                    f"the managers have not been connected for long enough to remove one: "
-                    f"{error}",
-                    retry_after=1.0,
-                ) from error
-        self._last_asked.pop(member, None)
-
-    async def find(self, node: NodeID) -> RaftMember:
-        """Return the etcd member of a node; `NotFound` if it has none."""
-        for member in await self._kv.member_list():
-            if member.name == node:
-                return member
-        raise NotFound(f"node {node} has no member in the replicated store")
-
-    async def _add_learner(self, name: str, peer_url: str) -> AddedLearner:
-        for member in await self._kv.member_list():
-            if peer_url in member.peer_urls:
-                await self._remove_old_learner(member, name, peer_url)
-            elif member.is_learner:
-                await self._refuse_while_joining(member)
-        try:
-            added = await self._kv.member_add_learner((peer_url,))
-        except (FailedPrecondition, NotFound) as error:
-            # Another manager was faster, a member is down, or etcd still handles members that
-            # `--force-new-cluster` removed. A later attempt will succeed.
-            raise Unavailable(
-                f"no manager can join at this moment: {error}", retry_after=1.0
-            ) from error
-        self._last_asked[added.id] = monotonic()
-        members = await self._kv.member_list()
-        peers = tuple(_peer(entry, added.id, name) for entry in members)
-        return AddedLearner(added.id, peers)
-
-    async def _remove_old_learner(self, member: RaftMember, name: str, url: str) -> None:
-        if not member.is_learner:
-            raise (AlreadyExists if member.name == name else FailedPrecondition)(
-                f"manager {member.name or f'{member.id:x}'} is a member at {url} already: "
-                f"demote or remove that node before its host joins again"
-            )
-        await self._kv.member_remove(member.id)
-
-    async def _refuse_while_joining(self, learner: RaftMember) -> None:
-        now = monotonic()
-        last_asked = self._last_asked.setdefault(learner.id, now)
-        if now - last_asked > _LEARNER_SECONDS:
-            _log.warning("silent learner removed", member=f"{learner.id:x}", name=learner.name)
-            await self._kv.member_remove(learner.id)
-            return
-        raise Unavailable(
-            f"manager {learner.name or learner.peer_urls[0]} is joining: one joins at a time, "
-            f"and this one waits its turn",
-            retry_after=_RETRY_SECONDS,
-        )
-
-    async def _is_voter(self, member: int) -> bool:
-        return any(
-            other.id == member and not other.is_learner
-            for other in await self._kv.member_list()
-        )
-
-
-def _peer(member: RaftMember, joiner: int, name: str) -> Peer:
-    known = name if member.id == joiner else member.name
-    return Peer(known or f"{member.id:x}", member.peer_urls[0])
 
 
 class EtcdMember:
@@ -440,7 +270,7 @@ class EtcdMember:
                 return await member_api.add_learner(self._node, self._url)
             except Unavailable as error:
                 notify(str(error))
-                await asyncio.sleep(error.retry_after or _RETRY_SECONDS)
+                await asyncio.sleep(error.retry_after or RETRY_SECONDS)
 
     async def _promote(
         self, member_api: MemberAPI, member: int, notify: Callable[[str], None]
@@ -450,7 +280,7 @@ class EtcdMember:
                 await member_api.promote(member)
             except Unavailable as error:
                 notify(str(error))
-                await asyncio.sleep(error.retry_after or _RETRY_SECONDS)
+                await asyncio.sleep(error.retry_after or RETRY_SECONDS)
             else:
                 return await self._wait_for_status(lambda s: not s.is_learner and s.leader != 0)
 

@@ -16,7 +16,8 @@ import structlog
 from manager.agents.agent_http import ask
 from manager.agents.connector import AgentConnector
 from manager.membership.etcd_flags import peer_url
-from manager.membership.etcd_member import EtcdMembership, manager_info
+from manager.membership.etcd_member import manager_info
+from manager.membership.etcd_membership import EtcdMembership
 from manager.membership.members_service import ManagerList
 from manager.membership.own_certificates import OwnCertificates
 from manager.store.kv import KV

@@ -1,7 +1,7 @@
 """The list of managers, and the gRPC service `Members` that changes it.
 
 A joining manager calls the service (`manager.membership.etcd_join`).
-`manager.membership.etcd_member.EtcdMembership` changes the etcd members; the node's manager
+`manager.membership.etcd_membership` changes the etcd members; the node's manager
 entry is written here, in the call that makes it a voter. `Remove` is for managers that leave on
 their own; `manager.membership.demotion` handles demotions.
 """
@@ -14,7 +14,7 @@ import msgspec
 import structlog
 from typing_extensions import override
 
-from manager.membership.etcd_member import EtcdMembership
+from manager.membership.etcd_membership import EtcdMembership
 from manager.membership.integrity.copy_checks import CopyChecks
 from manager.store.commit import Commit
 from manager.store.kv import KV, Member

@@ -12,7 +12,8 @@ import pytest
 
 from manager.backup.temporary_etcd import scratch_member
 from manager.membership.etcd_flags import PeerTLS
-from manager.membership.etcd_member import EtcdMember, EtcdMembership
+from manager.membership.etcd_member import EtcdMember
+from manager.membership.etcd_membership import EtcdMembership
 from manager.store.etcd import EtcdKV, connect
 from manager.store.kv import OutcomeUnknown, Put
 from shoal.common.host.config import HostConfig

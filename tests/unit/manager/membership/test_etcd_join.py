@@ -16,7 +16,8 @@ from manager.membership.etcd_join import (
     join_store,
     watch_for_removal,
 )
-from manager.membership.etcd_member import AddedLearner, EtcdMember, StoreDamaged
+from manager.membership.etcd_member import EtcdMember, StoreDamaged
+from manager.membership.etcd_membership import AddedLearner
 from manager.membership.secret_files import ManagerFiles
 from shoal.common.host.config import HostConfig
 from shoal.common.host.supervisor_messages import Pids, Reply

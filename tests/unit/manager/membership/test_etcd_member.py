@@ -3,7 +3,7 @@
 import pytest
 
 from manager.membership.etcd_flags import Peer, PeerTLS, etcd_argv, initial_flags, peer_url
-from manager.membership.etcd_member import removal_refusal
+from manager.membership.etcd_membership import removal_refusal
 from manager.store.kv import Member
 from shoal.common.host.config import HostConfig
 from shoal.model.ids import ClusterID, NodeID

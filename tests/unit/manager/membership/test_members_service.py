@@ -3,7 +3,7 @@
 import pytest
 
 from manager.membership.etcd_flags import peer_url
-from manager.membership.etcd_member import EtcdMembership
+from manager.membership.etcd_membership import EtcdMembership
 from manager.membership.members_service import ManagerList, is_abandoned
 from manager.store.commit import Commit
 from manager.store.kv import Member
