@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from shoal.model import state_records
 
 
 class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,7 +37,7 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def containers(self) -> Path:
-        return self.state / "containers"
+        return self.state / state_records.CONTAINERS
 
     @property
     def images(self) -> Path:
@@ -52,11 +53,11 @@ class AgentConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def volumes(self) -> Path:
-        return self.state / "volumes"
+        return self.state / state_records.VOLUMES
 
     @property
     def networks(self) -> Path:
-        return self.state / "networks"
+        return self.state / state_records.NETWORKS
 
     @property
     def socket(self) -> Path:

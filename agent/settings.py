@@ -30,6 +30,7 @@ from shoal.common.host.log_limit import log_limit
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
 from shoal.common.linux.mountinfo import filesystem_at, mounts
 from shoal.common.random_values import new_hex_id
+from shoal.model import state_records
 from shoal.model.resources import parse_generic_resources
 
 _log = structlog.get_logger(__name__)
@@ -40,7 +41,7 @@ _INITS = ("/usr/bin/tini-static", "/usr/sbin/docker-init", "/usr/bin/docker-init
 
 def plugin_settings(config: AgentConfig, engine: EngineSettings) -> PluginSettings:
     return PluginSettings(
-        state=config.state.resolve() / "plugins",
+        state=config.state.resolve() / state_records.PLUGINS,
         run=config.run / "managed-plugins",
         cgroup_parent=config.cgroup_parent,
         cgroup_v2=engine.host_features.cgroup_v2,

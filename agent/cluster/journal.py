@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from agent.disk.state_files import StateFiles
 from agent.disk.state_files import replace as replace_file
 from shoal.common.linux.checked_reads import DamagedFile, delete_damaged
+from shoal.model import state_records
 from shoal.model.api.host_problems import Remedy
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import Internal
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
 
-FILE = "agent.json"
 NO_STAMP = Stamp(incarnation=0, epoch=0, revision=0)
 _EFFECT = (
     "Until a manager sends the node's tasks again, the node starts none and prunes no volume."
@@ -54,7 +54,7 @@ class Journal:
     """Reads and writes the journal file, always as a whole. Blocking: call it from a thread."""
 
     def __init__(self, directory: Path, files: StateFiles | None = None) -> None:
-        self._path = directory / FILE
+        self._path = directory / state_records.JOURNAL
         self._files = files or StateFiles(directory / "unwritten")
         self._may_be_reported = True
 

@@ -14,7 +14,7 @@ from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context
-from shoal.model.api.host_problems import HostProblem
+from shoal.model.api.host_problems import advice_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.quorum import HostQuorum, ManagerContact, StoreState
 from shoal.model.api.shoal_routes import HOST_STORE, HOST_USAGE
@@ -43,7 +43,7 @@ class ManagerContacts:
             await asyncio.to_thread(HostProblems(self._membership.config.run).all)
         )
         if own is not None and own.id.startswith(OF_STORE):
-            return _as_error(own)
+            return f"{own.title}. {own.reason} {advice_of(own.remedies)}"
         quorum = await self.ask(None)
         return "" if quorum.has_majority or not quorum.managers else quorum.explanation
 
@@ -115,11 +115,6 @@ class ManagerContacts:
                 found, responds=True, store=StoreState(damage=store_damage(problems))
             )
         return replace(found, responds=True, store=msgspec.json.decode(body, type=StoreState))
-
-
-def _as_error(problem: HostProblem) -> str:
-    steps = (f"{remedy.label}: `{remedy.command}`" for remedy in problem.remedies)
-    return f"{problem.title}. {problem.reason} {'. '.join(steps)}"
 
 
 def _with_mesh(contact: ManagerContact, peers: Mapping[str, ManagerContact]) -> ManagerContact:

@@ -68,8 +68,7 @@ def _load(directory: Path, directories: Directories) -> Record | None:
 
 def _parse(content: bytes, directory: Path) -> tuple[bytes, Record]:
     record = records.read(content)
-    if record.id != directory.name:
-        raise ValueError("it has another container's ID")
+    record.check_id(directory.name)
     return content, record
 
 

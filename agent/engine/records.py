@@ -22,20 +22,20 @@ from msgspec import field
 from agent.network.desired_state import BRIDGE, Attachment, Endpoint, Interface, NetworkName
 from shoal.common.linux.checked_reads import delete_damaged, spare_of
 from shoal.common.linux.synced_files import replace_file
+from shoal.model import state_records
 from shoal.model.container import (
-    ContainerConfig,
     EndpointSettings,
     EngineJSON,
-    HostConfig,
     NetworkingConfig,
 )
+from shoal.model.container_record import BaseRecord, current_line
 from shoal.model.plugins import is_volume_plugin
 
 Status = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
 
 NetworkKind = NetworkName | Literal["host", "container", "joined"]
 
-FILE_NAME = "container.json"
+FILE_NAME = state_records.CONTAINER
 _MAX_FILE_SIZE = 1 << 17  # bytes after which a new file is started
 
 
@@ -126,11 +126,10 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
         return self.status in ("running", "paused")
 
 
-class Record(msgspec.Struct, frozen=True, kw_only=True):
+class Record(BaseRecord, frozen=True, kw_only=True):
     """The persistent state of a container.
 
     Attributes:
-        config: the request's configuration merged with the image's.
         owner: id of the task that it belongs to; empty for a standalone container.
         stopped_by_hand: a user stopped or killed it, so its restart policy does not start it.
         populate: destinations of new volumes into which the image's content is to be copied.
@@ -149,12 +148,6 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
         last_addresses: the IP addresses that it had on each network, by the network's id.
     """
 
-    id: str
-    name: str
-    created_at: datetime
-    image_id: str
-    config: ContainerConfig
-    host_config: HostConfig
     networking: NetworkingConfig = NetworkingConfig()
     command: tuple[str, ...] = ()
     mounts: tuple[MountPoint, ...] = ()
@@ -173,7 +166,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     files_of: str = ""
     remote_sources: tuple[str, ...] = ()
     apparmor_profile: str = ""
-    last_addresses: dict[str, tuple[str, ...]] = {}
+    last_addresses: dict[str, tuple[str, ...]] = field(default_factory=dict)
 
     @property
     def addresses_by_network(self) -> dict[str, tuple[str, ...]]:
@@ -258,13 +251,12 @@ def _append(file: FileIO, size: int, data: bytes) -> None:
 
 
 def read(data: bytes) -> Record:
-    """Parse the last complete line. A power cut can leave an incomplete one.
+    """Parse a record file.
 
     In old records the endpoint itself is the only interface; it is converted, so that the
     container survives an upgrade.
     """
-    complete = data[: data.rfind(b"\n")].rstrip(b"\n") if b"\n" in data else data
-    text = complete.rpartition(b"\n")[2]
+    text = current_line(data)
     record = msgspec.json.decode(text, type=Record)
     if record.endpoint is None or record.endpoint.interfaces:
         return record

@@ -19,6 +19,7 @@ from agent.plugins.volume_records import VolumeRecords
 from agent.plugins.volumes import PluginVolumes
 from agent.volumes.local_driver import Volumes
 from shoal.common.clock import Clock
+from shoal.model import state_records
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS, is_log_plugin
 from shoal.model.plugins import LOG, PROBLEM, SHARED, VOLUME, Entry, note, short_name
@@ -46,11 +47,11 @@ class HostPlugins:
         self._local = local
         self.files = files
         self.registry = PluginRegistry(locations)
-        self.records = VolumeRecords(state / "plugin-volumes", files, local)
+        self.records = VolumeRecords(state / state_records.PLUGIN_VOLUMES, files, local)
         self.children = MountChildren()
         self.shares = Shares(state, files, self.children, self.remote_mounts)
         scopes = {volume.driver: volume.scope for volume in self.records}
-        survey = VolumeSurvey(self.registry, scopes, state / "plugin-lists.json", files)
+        survey = VolumeSurvey(self.registry, scopes, state / state_records.PLUGIN_LISTS, files)
         self.volumes = PluginVolumes(
             self.registry, self.records, local, self.children, survey, clock
         )

@@ -24,6 +24,7 @@ from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.clock import monotonic
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.linux.mountinfo import Mount, mount_containing
+from shoal.model import state_records
 from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import Conflict, NotFound, Unavailable
 from shoal.model.volumes.data_mounts import is_data_path
@@ -82,7 +83,7 @@ class Shares:
         etc: Path = Path("/etc"),
     ) -> None:
         self._state = state
-        self._file = state / "shares.json"
+        self._file = state / state_records.SHARES
         self._files = files
         self._children = children
         self._remote_mounts = remote_mounts

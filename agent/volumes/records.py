@@ -12,10 +12,9 @@ from shoal.common.linux.synced_files import replace_file
 from shoal.model.access.privileges import is_host_volume
 from shoal.model.assignment import OutdatedVolume
 from shoal.model.errors import InvalidArgument, NotFound, Unimplemented
+from shoal.model.state_records import OUTDATED, VOLUME
 
 _NAME = re.compile(r"[a-zA-Z0-9][a-zA-Z0-9_.-]*")
-_RECORD = "volume.json"
-_OUTDATED = "outdated.json"
 _OPTIONS = ("type", "o", "device")
 ANONYMOUS = "com.docker.volume.anonymous"
 
@@ -92,21 +91,21 @@ def check_volume(name: str, driver: str, options: Mapping[str, str]) -> None:
 
 
 def record_file(directory: Path) -> Path:
-    return directory / _RECORD
+    return directory / VOLUME
 
 
 def mark_file(directory: Path) -> Path:
-    return directory / _OUTDATED
+    return directory / OUTDATED
 
 
 def read_record(directory: Path) -> Volume | None:
     """Return None if there is no record; raises DamagedFile."""
     try:
-        volume = read_json(directory / _RECORD, Volume) if directory.is_dir() else None
+        volume = read_json(directory / VOLUME, Volume) if directory.is_dir() else None
     except FileNotFoundError:
         return None
     if volume is not None and volume.name != directory.name:
-        raise DamagedFile(directory / _RECORD, "it has another volume's name")
+        raise DamagedFile(directory / VOLUME, "it has another volume's name")
     return volume
 
 
@@ -117,26 +116,26 @@ def write_record(directory: Path, volume: Volume) -> None:
 
 
 def rewrite_record(directory: Path, volume: Volume) -> None:
-    _replace(directory / _RECORD, volume)
+    _replace(directory / VOLUME, volume)
 
 
 def delete_record(directory: Path) -> None:
-    delete_damaged(directory / _RECORD)
+    delete_damaged(directory / VOLUME)
     delete_mark(directory)
 
 
 def write_mark(directory: Path, mark: OutdatedVolume) -> None:
-    _replace(directory / _OUTDATED, mark)
+    _replace(directory / OUTDATED, mark)
 
 
 def delete_mark(directory: Path) -> None:
-    delete_damaged(directory / _OUTDATED)
+    delete_damaged(directory / OUTDATED)
 
 
 def read_mark(directory: Path) -> OutdatedVolume | None:
     """Return None if there is no mark; raises DamagedFile."""
     try:
-        return read_json(directory / _OUTDATED, OutdatedVolume) if directory.is_dir() else None
+        return read_json(directory / OUTDATED, OutdatedVolume) if directory.is_dir() else None
     except FileNotFoundError:
         return None
 

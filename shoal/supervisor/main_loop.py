@@ -18,6 +18,7 @@ from shoal.common.host.daemon_problems import crash_message
 from shoal.common.host.kept_sockets import LISTENING, kept_name, socket_group
 from shoal.common.host.supervisor_messages import STOP_CONTAINERS_FILE, KeepDescriptor, Pids
 from shoal.common.host.upgrade_problem import report_upgrade_failure
+from shoal.model import state_records
 from shoal.supervisor.address_watch import AddressWatch
 from shoal.supervisor.desired_processes import save_pids
 from shoal.supervisor.processes import Processes, Programs
@@ -48,7 +49,7 @@ class Supervisor:
             private_descriptors=(self._signal_reader, self._signal_writer),
         )
         self._processes.kept_descriptors.restore(systemd.passed)
-        roles = Path(config.state) / "roles.json"
+        roles = Path(config.state) / state_records.ROLES
         self._request_handler = RequestHandler(self._processes, roles, systemd)
         report_upgrade_failure(config.run)
         self._systemd = systemd

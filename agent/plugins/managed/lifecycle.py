@@ -34,10 +34,10 @@ from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS
 from shoal.model.plugins import COPIED, REVISION, note, short_name
+from shoal.model.state_records import PLUGIN
 
 _log = structlog.get_logger(__name__)
 
-_RECORD = "plugin.json"
 _RESTARTS = Backoff(first=0.2, cap=30.0)
 _STABLE_SECONDS = 10.0
 _MIN_ID_LENGTH = 4
@@ -76,12 +76,12 @@ class ManagedPlugins:
         is_complete = True
         for directory in list(self._settings.state.glob("*")):
             try:
-                if not await asyncio.to_thread(os.path.lexists, directory / _RECORD):
+                if not await asyncio.to_thread(os.path.lexists, directory / PLUGIN):
                     await self._processes.erase(directory, self._settings.run / directory.name)
                     continue
                 parse = partial(msgspec.json.decode, type=PluginRecord)
-                await self._adopt(self.host.files.read_checked(directory / _RECORD, parse))
-                self.host.files.damaged.intact(directory / _RECORD)
+                await self._adopt(self.host.files.read_checked(directory / PLUGIN, parse))
+                self.host.files.damaged.intact(directory / PLUGIN)
             except DamagedFile as damage:
                 is_complete = False
                 self._report(damage)
@@ -210,7 +210,7 @@ class ManagedPlugins:
                     raise Conflict(f"plugin {record.name} is enabled: disable it first")
             await self._stop(record)
             layout = Layout(self._settings, record)
-            self.host.files.remove(layout.state / _RECORD)
+            self.host.files.remove(layout.state / PLUGIN)
             del self._records[record.id]
             self.host.volumes.survey.forget_plugin(record.name)
             self._announce()
@@ -248,7 +248,7 @@ class ManagedPlugins:
         def write() -> None:
             directory = self._settings.state / record.id
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)  # settings hold passwords
-            save(directory / _RECORD, msgspec.json.encode(record), replace_file)
+            save(directory / PLUGIN, msgspec.json.encode(record), replace_file)
             sync_directory(self._settings.state)
 
         await asyncio.to_thread(write)

@@ -18,6 +18,7 @@ import msgspec
 
 from agent.runtime.runtime import BlockIOUsage, Stats
 from shoal.common.clock import Clock
+from shoal.common.linux.cgroup_files import read_control, read_counters
 from shoal.common.linux.mountinfo import mounts
 
 ROOT = Path("/sys/fs/cgroup")
@@ -82,7 +83,7 @@ def detect() -> Hierarchies:
 def unsupported_limits(cgroups: Hierarchies) -> frozenset[str]:
     """Return the limits that this kernel does not support, as field names of `HostConfig`."""
     listed = cgroups.directory("unified", "/") / "cgroup.controllers"
-    controllers = _text(listed).split() if cgroups.v2 else cgroups.mounts
+    controllers = read_control(listed).split() if cgroups.v2 else cgroups.mounts
     without_controller = frozenset(
         field for name, fields in _LIMITS.items() if name not in controllers for field in fields
     )
@@ -191,8 +192,8 @@ def kill_and_remove(cgroups: Hierarchies, path: str) -> bool:
 def is_paused(cgroups: Hierarchies, path: str) -> bool:
     """Whether the cgroup's processes are paused, or will be as soon as they are scheduled."""
     if cgroups.v2:
-        return _text(cgroups.directory("unified", path) / "cgroup.freeze").strip() == "1"
-    state = _text(cgroups.directory("freezer", path) / "freezer.state").strip()
+        return read_control(cgroups.directory("unified", path) / "cgroup.freeze").strip() == "1"
+    state = read_control(cgroups.directory("freezer", path) / "freezer.state").strip()
     return state in ("FREEZING", "FROZEN")
 
 
@@ -210,7 +211,7 @@ def resume(cgroups: Hierarchies, path: str) -> None:
 def oom_kills(cgroups: Hierarchies, path: str) -> int:
     """Return how many processes of the cgroup the OOM killer has killed; 0 if unknown."""
     name = "memory.events" if cgroups.v2 else "memory.oom_control"
-    return _pairs(cgroups.directory("memory", path) / name).get("oom_kill", 0)
+    return read_counters(cgroups.directory("memory", path) / name).get("oom_kill", 0)
 
 
 def read_stats(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
@@ -219,16 +220,16 @@ def read_stats(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
 
 
 def _stats_v1(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
-    cpu = _pairs(cgroups.directory("cpu", path) / "cpu.stat")
+    cpu = read_counters(cgroups.directory("cpu", path) / "cpu.stat")
     accounting = cgroups.directory("cpuacct", path)
-    times = _pairs(accounting / "cpuacct.stat")
+    times = read_counters(accounting / "cpuacct.stat")
     memory = cgroups.directory("memory", path)
     pids = cgroups.directory("pids", path)
     blocks = cgroups.directory("blkio", path)
     return Stats(
         read_at=clock.now(),
         cpu_total=_number(accounting / "cpuacct.usage"),
-        cpu_each=tuple(map(int, _text(accounting / "cpuacct.usage_percpu").split())),
+        cpu_each=tuple(map(int, read_control(accounting / "cpuacct.usage_percpu").split())),
         cpu_user=times.get("user", 0) * _TICK,
         cpu_system=times.get("system", 0) * _TICK,
         cpu_periods=cpu.get("nr_periods", 0),
@@ -239,7 +240,7 @@ def _stats_v1(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
         memory_limit=_number(memory / "memory.limit_in_bytes"),
         memory_failures=_number(memory / "memory.failcnt"),
         oom_kills=oom_kills(cgroups, path),
-        memory_stat=_pairs(memory / "memory.stat"),
+        memory_stat=read_counters(memory / "memory.stat"),
         pids=_number(pids / "pids.current"),
         pids_limit=_number(pids / "pids.max"),
         blocks=_blocks_v1(blocks),
@@ -248,7 +249,7 @@ def _stats_v1(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
 
 def _stats_v2(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
     directory = cgroups.directory("unified", path)
-    cpu = _pairs(directory / "cpu.stat")
+    cpu = read_counters(directory / "cpu.stat")
     return Stats(
         read_at=clock.now(),
         cpu_total=cpu.get("usage_usec", 0) * 1000,
@@ -260,18 +261,18 @@ def _stats_v2(cgroups: Hierarchies, path: str, clock: Clock) -> Stats:
         memory_usage=_number(directory / "memory.current"),
         memory_max_usage=_number(directory / "memory.peak"),
         memory_limit=_number(directory / "memory.max"),
-        memory_failures=_pairs(directory / "memory.events").get("max", 0),
+        memory_failures=read_counters(directory / "memory.events").get("max", 0),
         oom_kills=oom_kills(cgroups, path),
-        memory_stat=_pairs(directory / "memory.stat"),
+        memory_stat=read_counters(directory / "memory.stat"),
         pids=_number(directory / "pids.current"),
         pids_limit=_number(directory / "pids.max"),
-        blocks=tuple(_blocks_v2(_text(directory / "io.stat"))),
+        blocks=tuple(_blocks_v2(read_control(directory / "io.stat"))),
     )
 
 
 def _blocks_v1(directory: Path) -> tuple[BlockIOUsage, ...]:
-    served = _by_device(_text(directory / "blkio.throttle.io_service_bytes_recursive"))
-    operations = _by_device(_text(directory / "blkio.throttle.io_serviced_recursive"))
+    served = _by_device(read_control(directory / "blkio.throttle.io_service_bytes_recursive"))
+    operations = _by_device(read_control(directory / "blkio.throttle.io_serviced_recursive"))
     return tuple(
         BlockIOUsage(
             major=major, minor=minor, op=op, bytes=count, operations=operations.get(key, 0)
@@ -306,20 +307,7 @@ def _blocks_v2(text: str) -> Iterable[BlockIOUsage]:
             )
 
 
-def _text(file: Path) -> str:
-    try:
-        with open(file, "rb", buffering=0) as raw:  # a third of the time of `read_text`
-            return raw.read().decode()
-    except OSError:  # the controller is missing or disabled
-        return ""
-
-
 def _number(file: Path) -> int:
-    text = _text(file).strip()
+    text = read_control(file).strip()
     number = int(text) if text.isdigit() else 0
     return number if number < _UNLIMITED else 0
-
-
-def _pairs(file: Path) -> dict[str, int]:
-    pairs = (line.split() for line in _text(file).splitlines())
-    return {words[0]: int(words[1]) for words in pairs if len(words) == 2}

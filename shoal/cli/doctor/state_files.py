@@ -1,26 +1,20 @@
 """Finds damaged state files that no daemon has reported, such as while Shoal is stopped."""
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
+import msgspec
+
 from shoal.cli.doctor.finding import CheckedHost, Finding, problem, warning
-from shoal.cli.doctor.reported_problems import advice_of
 from shoal.common.cluster.vital_files import vital_files
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, read_checked, read_json
+from shoal.model.api.host_problems import advice_of
 from shoal.model.api.problems import Severity
+from shoal.model.container_record import BaseRecord, current_line
+from shoal.model.state_records import CONTAINER, CONTAINERS, JSON_OBJECTS
 
-_JSON_FILES = (
-    "agent.json",
-    "plugin-lists.json",
-    "plugin-volumes/*.json",
-    "plugins/*/plugin.json",
-    "networks/**/*.json",
-    "roles.json",
-    "shares.json",
-    "volumes/*/outdated.json",
-    "volumes/*/volume.json",
-)
 _RESTART = "`sudo shoal restart` repairs it, or says what it costs; containers keep running"
 
 
@@ -47,11 +41,11 @@ def state_files(host: CheckedHost) -> Iterator[Finding]:
 
 
 def _damaged_records(state: Path) -> Iterator[DamagedFile]:
-    records = [file for pattern in _JSON_FILES for file in state.glob(pattern)]
-    for file in (*records, *state.glob("containers/*/container.json")):
+    records = [file for pattern in JSON_OBJECTS for file in state.glob(pattern)]
+    for file in (*records, *state.glob(f"{CONTAINERS}/*/{CONTAINER}")):
         try:
-            if file.name == "container.json":
-                read_checked(file, _check_lines)
+            if file.name == CONTAINER:
+                read_checked(file, partial(_check_container, file.parent.name))
             else:
                 read_json(file, dict)
         except DamagedFile as damage:
@@ -60,7 +54,5 @@ def _damaged_records(state: Path) -> Iterator[DamagedFile]:
             continue  # its object was removed meanwhile
 
 
-def _check_lines(content: bytes) -> None:
-    """A container's record is a file of lines, whose last one may be incomplete."""
-    if not any(line[:1] + line[-1:] == b"{}" for line in content.splitlines()):
-        raise ValueError("it has no complete record")
+def _check_container(directory: str, content: bytes) -> None:
+    msgspec.json.decode(current_line(content), type=BaseRecord).check_id(directory)

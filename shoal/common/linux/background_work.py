@@ -8,12 +8,13 @@ the processes of both first. Nothing is limited, and nothing fails for lack of a
 import asyncio
 import itertools
 import os
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from enum import StrEnum
 from pathlib import Path
 from typing import NamedTuple
 
+from shoal.common.linux.cgroup_files import read_counters
 from shoal.common.linux.mountinfo import mounts
 
 KILLED_FIRST = 1000
@@ -77,7 +78,7 @@ class RankedProgram(NamedTuple):
         """Whether the kernel has counted an OOM kill among the program's processes."""
         files = ("memory.events", "memory.oom_control")
         return any(
-            _counters(at / name).get("oom_kill") for at in self.cgroups for name in files
+            read_counters(at / name).get("oom_kill") for at in self.cgroups for name in files
         )
 
 
@@ -151,12 +152,3 @@ def _create_leaves(group: str, name: str) -> list[Path]:
 def _write(file: Path, text: str) -> None:
     with suppress(OSError), file.open("r+b", buffering=0) as control:  # if the kernel has it
         control.write(text.encode())
-
-
-def _counters(file: Path) -> Mapping[str, int]:
-    try:
-        return {
-            name: int(value) for name, value in map(str.split, file.read_text().splitlines())
-        }
-    except OSError:
-        return {}

@@ -1,5 +1,6 @@
 """Problems that only a host itself can see, such as a damaged file or a crashing daemon."""
 
+from collections.abc import Iterable
 from datetime import datetime
 
 from shoal.model.api.problems import ProblemKind, Severity
@@ -16,6 +17,14 @@ class Remedy(SwarmJSON, frozen=True, kw_only=True):
 
     label: str
     command: str = ""
+
+
+def advice_of(remedies: Iterable[Remedy]) -> str:
+    """Return the remedies as sentences."""
+    return " ".join(
+        f"{remedy.label}: `{remedy.command}`." if remedy.command else f"{remedy.label}."
+        for remedy in remedies
+    )
 
 
 class HostProblem(SwarmJSON, frozen=True, kw_only=True):
