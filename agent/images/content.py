@@ -26,7 +26,7 @@ from shoal.model.errors import InvalidArgument
 
 
 class ImageContent:
-    """Stores blobs and layers by digest; `ImageStore` handles names, records and locking."""
+    """Stores blobs and layers by digest; `LocalImages` handles names, records and locking."""
 
     def __init__(self, root: Path, settings: ImageSettings, damaged: DamagedFiles) -> None:
         self.tmp = root / "tmp"
