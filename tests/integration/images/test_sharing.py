@@ -5,11 +5,13 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+import aiohttp
 import pytest
 from msgspec.structs import replace
 from yarl import URL
 
 from agent.api.images.sharing import ImageSharingHandlers
+from agent.images.blobs import BlobStore
 from agent.images.image import Image
 from agent.images.read_access import ReadAccess
 from agent.images.registry.endpoints import Endpoint, Peers
@@ -30,7 +32,7 @@ from tests.integration.images.signing import ACCEPT, Signer, write_policy
 from tests.integration.images.small_registry import Registry
 from tests.integration.images.test_store import BASE, TOP, opened
 from tests.loopback import free_port
-from tests.unit.agent.images.crafting import docker_archive, oci_image, pieces, sha
+from tests.unit.agent.images.crafting import docker_archive, entry, oci_image, pieces, sha, tar
 
 pytestmark = pytest.mark.root
 
@@ -100,6 +102,21 @@ async def test_image_is_pulled_from_peers_without_a_registry(tmp_path: Path) -> 
         assert pulled.id == image.id
         assert mine.find(pinned).layers == image.layers
         assert len(await mine.layers(pulled.id)) == 2
+
+
+async def test_range_of_large_blob_is_sent_without_reading_the_rest(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, layer = await opened(tmp_path), tar(entry("large", b"x" * (1 << 20)))
+    await store.load(pieces(docker_archive(layer, tags=("made:1",))))
+    read, check = [], BlobStore.check
+    monkeypatch.setattr(BlobStore, "check", lambda own, d: read.append(d) or check(own, d))
+    async with peer(store, Lab(), "one", "me") as host, aiohttp.ClientSession() as session:
+        headers = {"Authorization": f"Bearer {host.ticket}", "Range": "bytes=1048000-"}
+        url = host.url / f"v2/image/blobs/{sha(layer)}"
+        async with session.get(url, headers=headers, ssl=host.peer_tls) as response:
+            assert (response.status, await response.read()) == (206, layer[1048000:])
+    assert sha(layer) not in read
 
 
 async def test_peer_failure_during_a_pull_leaves_no_image(tmp_path: Path) -> None:
