@@ -352,7 +352,7 @@ class EngineController:
             raise RuntimeFailure(f"task: {state.error}", exit_code=state.exit_code)
         if state.exit_code:
             reason = f"task: non-zero exit ({state.exit_code})"
-            if state.oom_killed:
+            if container.record.ran_out_of_memory:
                 reason += ": out of memory"
             elif state.error == EXIT_CODE_LOST:
                 reason += f": {state.error}"

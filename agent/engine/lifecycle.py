@@ -292,6 +292,7 @@ class Lifecycle(TaskOwner):
             pid=0,
             exit_code=ended.code,
             oom_killed=ended.oom_killed,
+            survived_oom=ended.survived_oom,
             finished_at=finished,
             error=ENDED_BY_SHUTDOWN if self._shutting_down else error,
         )

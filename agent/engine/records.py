@@ -29,6 +29,7 @@ from shoal.model.container import (
     NetworkingConfig,
 )
 from shoal.model.container_record import BaseRecord, current_line
+from shoal.model.formats import signals
 from shoal.model.plugins import is_volume_plugin
 
 Status = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
@@ -117,6 +118,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     exit_code: int = 0
     error: str = ""
     oom_killed: bool = False
+    survived_oom: bool = False  # as in `Exit`
     started_at: datetime | None = None
     finished_at: datetime | None = None
 
@@ -175,6 +177,13 @@ class Record(BaseRecord, frozen=True, kw_only=True):
         return self.last_addresses | {
             interface.network: interface.addresses for interface in interfaces
         }
+
+    @property
+    def ran_out_of_memory(self) -> bool:
+        """Whether an OOM kill ended the last run. `oom_killed` also counts one it outlived."""
+        state = self.state
+        was_killed = state.exit_code == 128 + signals.KILL and not self.stopped_by_hand
+        return was_killed and state.oom_killed and not state.survived_oom
 
     @property
     def plugin_mounts(self) -> tuple[MountPoint, ...]:

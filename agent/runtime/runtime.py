@@ -58,12 +58,15 @@ class Exit(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         code: the exit code; 128 + n if signal n killed it.
+        oom_killed: the kernel has killed one of its processes for lack of memory, at any time.
+        survived_oom: it is known to have kept running after the last such kill.
         lost: the exit code is unknown.
     """
 
     code: int
     finished_at: datetime
     oom_killed: bool = False
+    survived_oom: bool = False
     lost: bool = False
 
 
@@ -248,7 +251,10 @@ class Runtime(Protocol):
         ...
 
     def oom_kills(self, container: str) -> int:
-        """Return how many of its processes were killed for lack of memory; 0 if unknown."""
+        """Return how many of its processes were killed for lack of memory; 0 if unknown.
+
+        Regular calls date the kills, which `Exit.survived_oom` needs.
+        """
         ...
 
     async def pids(self, container: str) -> tuple[int, ...]:

@@ -11,7 +11,7 @@ import shutil
 import signal
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, nullcontext
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Self
@@ -38,6 +38,9 @@ from shoal.common.random_values import new_hex_id
 from shoal.model.errors import AlreadyExists, Conflict, NotFound
 
 _log = structlog.get_logger()
+
+_DYING = timedelta(seconds=10)
+"""How long a container may take to end after an OOM kill."""
 
 LOST = 255  # Docker's exit code if the real one is unknown
 _KILL_SECONDS = 10.0  # seconds after SIGKILL before the OCI program force-deletes it
@@ -91,6 +94,7 @@ class _Container:
         self.init: Process | None = None
         self.conmon: Process | None = None
         self.killed_probes: list[ProcessID] = []
+        self.oom_kills: tuple[int, datetime] | None = None  # the count, and when it was new
         self.started = False
         self.exit: Exit | None = None
         self.ended = asyncio.Event()
@@ -320,8 +324,12 @@ class OciRuntime(TaskOwner):
         )
 
     def oom_kills(self, container: str) -> int:
-        tracked = self._containers.get(container)
-        return cgroups.oom_kills(self._hierarchies, tracked.cgroup) if tracked else 0
+        if (tracked := self._containers.get(container)) is None:
+            return 0
+        count = cgroups.oom_kills(self._hierarchies, tracked.cgroup)
+        if count and (tracked.oom_kills is None or tracked.oom_kills[0] != count):
+            tracked.oom_kills = count, self._clock.now()
+        return count
 
     async def pids(self, container: str) -> tuple[int, ...]:
         tracked = self._running(container)
@@ -414,14 +422,17 @@ class OciRuntime(TaskOwner):
         self._record_exit(tracked)
 
     def _record_exit(self, tracked: _Container) -> None:
-        oom = cgroups.oom_kills(self._hierarchies, tracked.cgroup) > 0
-        oom = oom or (tracked.directory / conmon.OOM).exists()
+        count = cgroups.oom_kills(self._hierarchies, tracked.cgroup)
+        oom = count > 0 or (tracked.directory / conmon.OOM).exists()
         tracked.exit = conmon.read_exit(tracked.directory, tracked.id, oom_killed=oom)
         if tracked.exit is None:
             _log.warning("exit code of the container is lost", container=tracked.id)
             tracked.exit = Exit(
                 code=LOST, finished_at=self._clock.now(), oom_killed=oom, lost=True
             )
+        if (seen := tracked.oom_kills) and seen[0] == count:
+            survived = tracked.exit.finished_at - seen[1] > _DYING
+            tracked.exit = msgspec.structs.replace(tracked.exit, survived_oom=survived)
         tracked.ended.set()
 
     async def _kill_and_wait(self, tracked: _Container) -> None:

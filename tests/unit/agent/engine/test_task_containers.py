@@ -220,6 +220,25 @@ async def test_failed_restart_fails_the_task(bench: Bench) -> None:
     assert bench.restarts.read(()) == {"web": 1}
 
 
+@pytest.mark.parametrize(
+    ("code", "facts", "cause"),
+    [
+        pytest.param(137, {}, ": out of memory", id="killed by the kernel"),
+        pytest.param(3, {}, "", id="exited by itself"),
+        pytest.param(137, {"survived_oom": True}, "", id="killed much later"),
+        pytest.param(137, None, "", id="killed by a user"),
+    ],
+)
+async def test_task_names_oom_kill_only_if_that_ended_it(bench, code, facts, cause) -> None:
+    await bench.controller.start()
+    bench.container.change(stopped_by_hand=facts is None)
+    now = bench.process.clock.now()
+    ended = Exit(code=code, finished_at=now, oom_killed=True, **facts or {})
+    bench.process.ended.set_result(ended)
+    assert await _refused(bench.controller.wait()) == f"task: non-zero exit ({code}){cause}"
+    assert bench.container.state.oom_killed
+
+
 async def test_restart_policy_on_task_container_is_rejected(bench: Bench) -> None:
     task_containers.check_restart_policy(bench.container, RestartPolicy(name="no"))
     with pytest.raises(Conflict, match="--restart-condition any web"):
