@@ -98,6 +98,13 @@ class BlobStore:
     def size(self, digest: str) -> int:
         return self.path(digest).stat().st_size
 
+    def written_at(self, digest: str) -> int:
+        """Return a blob's modification time in nanoseconds; 0 if it is missing."""
+        try:
+            return self.path(digest).lstat().st_mtime_ns
+        except FileNotFoundError:
+            return 0
+
     def read(self, digest: str) -> bytes:
         """Return a verified manifest, index or configuration, or raise LostBlob."""
         file = self.path(digest)

@@ -192,6 +192,19 @@ class ImageContent:
                         repaired[diff_id] = files
         return repaired
 
+    async def changed_layers(
+        self, record: ImageRecord, image: Image, blobs: Collection[str] | None = None
+    ) -> list[str]:
+        """Return the layers whose files or blob look changed; with `blobs`, only of those."""
+        return [
+            diff_id
+            for diff_id, blob in zip(
+                image.layers, self._blobs_of(record.manifest), strict=False
+            )
+            if (blobs is None or blob in blobs)
+            and await self.layers.looks_changed(diff_id, blob)
+        ]
+
     def read_image(self, record: ImageRecord) -> Image:
         try:
             document = documents.parse_config(self.blobs.read(record.id))

@@ -45,7 +45,9 @@ def measure(layer: Path) -> Steps[tuple[int, int, int]]:
     sizes, count, changed_at = dict[int, int](), 0, 0
     try:
         with _opened(layer) as root:
-            changed_at = os.fstat(root).st_mtime_ns  # publishing the layer sets its ctime
+            # Publishing the layer sets its ctime, and an archive can date it in the future.
+            status = os.fstat(root)
+            changed_at = status.st_mtime_ns if status.st_mtime_ns <= status.st_ctime_ns else 0
             for _, status in _walk(root):
                 if stat.S_ISREG(status.st_mode):
                     sizes[status.st_ino] = status.st_size

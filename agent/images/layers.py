@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
+from agent.disk.overlay_layers import mounted_layers
 from agent.disk.tree_removal import remove_path, temporary_directory
 from agent.images import zstd
 from agent.images.blobs import BlobStore, LostBlob
@@ -29,10 +30,10 @@ from agent.images.steps import run_blocking, run_steps
 from agent.images.unpacker import Unpacker, running_unpacker
 from agent.images.written_files import LayerFiles
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
+from shoal.common.clock import SystemClock
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.common.linux.checked_reads import DamagedFile, read_json
 from shoal.common.linux.libc import sync_file_system
-from shoal.common.linux.mountinfo import mounts
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import InvalidArgument, ResourceExhausted
@@ -63,6 +64,7 @@ class LayerLimits(msgspec.Struct, frozen=True, kw_only=True):
 class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
     """The child's result: size of all files, number of archive members, and the diff id.
 
+    `replaced` is the part of `size` that later members of the archive have replaced.
     `tree` is the `tree_digest` of the right files, once the layer was compared with its blob.
     """
 
@@ -70,6 +72,7 @@ class Unpacked(msgspec.Struct, frozen=True, kw_only=True):
     members: int
     diff_id: str
     blob: str = ""  # unused, but earlier versions need the field in `<hex>.json`
+    replaced: int = 0
     tree: str = ""
 
 
@@ -127,22 +130,26 @@ class LayerStore:
         remove_path(digests_file(path))
 
     def mounted(self, diff_ids: Collection[str]) -> set[str]:
-        """Return those of the layers that the options of a mounted overlay name."""
+        """Return those of the layers that a mounted overlay uses."""
         present = [diff_id for diff_id in diff_ids if self.has(diff_id)]
-        options = " ".join(mount.options for mount in mounts()) if present else ""
-        return {diff_id for diff_id in present if str(self.path(diff_id)) in options}
+        used = set(mounted_layers() if present else ())
+        return {diff_id for diff_id in present if self.path(diff_id) in used}
 
-    async def looks_changed(self, diff_id: str) -> bool:
+    async def looks_changed(self, diff_id: str, blob: str = "") -> bool:
         """Whether sizes or times show a change since the layer was stored or verified.
 
-        It reads no content, so it misses what the disk itself has changed.
+        With `blob`, a write to that counts too. It reads no content, so it misses what the disk
+        itself has changed.
         """
         size, _, changed_at = await run_steps(measure(self.path(diff_id)))
         known = await asyncio.to_thread(self._read_record, diff_id)
+        if blob:
+            changed_at = max(changed_at, await asyncio.to_thread(self._blobs.written_at, blob))
+        now = SystemClock().now().timestamp() * 1e9  # later times are from a wrong clock
         return (
             known is None
-            or known.size != size
-            or changed_at > self._size_file(diff_id).stat().st_mtime_ns
+            or known.size - known.replaced != size
+            or self._size_file(diff_id).stat().st_mtime_ns < changed_at <= now
         )
 
     async def verify(self, diff_id: str, blob: str) -> list[str]:
@@ -197,7 +204,7 @@ class LayerStore:
                 fixed = await run_steps(fix_tree(layer, fresh.directory, work))
                 await asyncio.to_thread(sync_file_system, self._root)
                 _log.warning("damaged layer repaired", path=str(layer), files=fixed[:20])
-        record = Unpacked(size=fresh.size, members=fresh.members, diff_id=diff_id, tree=right)
+        record = _record_of(diff_id, fresh, right)
         await uninterrupted(asyncio.to_thread(self._write_record, record))
         return fixed
 
@@ -356,7 +363,7 @@ class LayerStore:
     def _publish(self, layers: Mapping[str, LayerFiles]) -> None:
         """Sync the layers and their size files, and only then give them their names."""
         for diff_id, files in layers.items():
-            unpacked = Unpacked(size=files.size, members=files.members, diff_id=diff_id)
+            unpacked = _record_of(diff_id, files)
             Path(f"{files.directory}.json").write_bytes(msgspec.json.encode(unpacked))
         sync_file_system(self._root)
         for diff_id, files in layers.items():
@@ -388,6 +395,16 @@ class LayerStore:
 
     def _size_file(self, diff_id: str) -> Path:
         return self._root / f"{diff_id.removeprefix('sha256:')}.json"
+
+
+def _record_of(diff_id: str, files: LayerFiles, tree: str = "") -> Unpacked:
+    return Unpacked(
+        size=files.size,
+        members=files.members,
+        diff_id=diff_id,
+        replaced=files.replaced,
+        tree=tree,
+    )
 
 
 @contextmanager

@@ -212,6 +212,13 @@ class LocalImages:
             repaired = await self._content.verify(record, image, only)
         return {self._content.layers.path(layer): files for layer, files in repaired.items()}
 
+    async def verify_changed(self, image: Image, blobs: Collection[str] | None = None) -> None:
+        """Verify the layers that look changed; with `blobs`, only the layers of those."""
+        if (record := self._catalog.records.get(image.id)) is not None:
+            await self.verify(
+                image.id, await self._content.changed_layers(record, image, blobs)
+            )
+
     async def can_reuse(self, image: Image, layers: Collection[str]) -> bool:
         """Whether a build can use a cached step. Layers that look changed are repaired."""
         if changed := [one for one in layers if await self._content.layers.looks_changed(one)]:

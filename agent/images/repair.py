@@ -1,7 +1,7 @@
 """Repairs images in the background, one at a time. It does nothing without damage.
 
-It verifies the images whose tasks keep failing, and fetches lost blobs from other nodes or the
-registry.
+It verifies the images whose tasks keep failing or that are pulled again, and fetches lost blobs
+from other nodes or the registry.
 """
 
 import asyncio
@@ -89,7 +89,7 @@ class ImageRepair:
         elif files:
             self._add_notice(suspect, files)
         else:
-            _log.info("image of failing tasks is not damaged", image=suspect.name)
+            _log.info("verified image is not damaged", image=suspect.name)
 
     async def _restore(self, image: Image) -> bool:
         """Fetch an image's lost blobs, and return whether it has all of them now."""
@@ -121,7 +121,7 @@ class ImageRepair:
                 severity=Severity.WARNING,
                 title=f"The image {name} was damaged, and is repaired",
                 reason=(
-                    "Its tasks kept failing, and these files differed from the image:"
+                    "These files differed from the image:"
                     f" {listed([ascii(str(file))[1:-1] for file in files])}. New tasks get the"
                     " repaired files. The disk may be failing."
                 ),

@@ -6,6 +6,7 @@ from collections.abc import (
     AsyncIterable,
     AsyncIterator,
     Callable,
+    Collection,
     Mapping,
     Sequence,
 )
@@ -28,13 +29,16 @@ from agent.images.image import Image, Progress
 from agent.images.local_images import LocalImages
 from agent.images.other_hosts import OtherHosts
 from agent.images.platforms import Platform
-from agent.images.pull import Puller, platform_mismatch
+from agent.images.pull import Pull, Puller, PullTarget, platform_mismatch
 from agent.images.registry.endpoints import NO_PEERS, Peers
 from agent.images.settings import ImageSettings
+from agent.images.suspects import Suspect
 from agent.images.trust.image_trust import ImageTrust
 from shoal.common.clock import Clock
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
+
+_SMALL_IMAGE_BYTES = 16 << 20
 
 
 class ImageStore(LocalImages):
@@ -132,31 +136,30 @@ class ImageStore(LocalImages):
     ) -> Image:
         """Pull an image for a platform, from `peers` if they have it, and return it.
 
-        `verify`: read and repair the parts that the store has. Known damage is always repaired.
+        `verify`: check the parts that the store has. Known damage is always repaired.
         """
         reference = parse_reference(name).tagged()
         wanted = self.platform(platform)
         progress(Progress(status=f"Pulling from {reference.path}", layer=reference.tag or ""))
-        async with (
-            self.puller.open(reference, auth, progress, peers) as registry_pull,
-            self.temporary_directory() as work,
-        ):
+        async with self.puller.open(reference, auth, progress, peers) as registry_pull:
             target = await registry_pull.resolve(wanted)
             names = (*target.tags, *target.digests)[:1]
             previous = [self._catalog.find_by_name(name) for name in names]
             image = await self.add_names(
                 target.manifest.config.digest, target.tags, target.digests
             )
+            blobs = [layer.digest for layer in target.manifest.layers]
             if image is not None and verify:
-                await self.verify(image.id)
-            is_damaged = image is not None and bool(self.lost_blobs(image.id))
+                await self._verify_present(image, name, auth)
             is_other = peers.made_here and not self.has_blob(target.named_digest)
-            if image is None or is_damaged or is_other:
-                blobs = [layer.digest for layer in target.manifest.layers]
-                trusted = () if verify or is_damaged else blobs
-                await self._content.check_blobs(() if trusted else blobs)
-                incoming = await registry_pull.fetch(target, work)
-                image = await self.add(incoming, registry_pull.report_unpacked, trusted=trusted)
+            if image is None or (is_other and not self.lost_blobs(image.id)):
+                stored = set(filter(self.has_blob, blobs))
+                image = await self._fetch(registry_pull, target, stored if verify else blobs)
+                if verify and stored:
+                    await self.verify_changed(image, stored)
+            if is_damaged := bool(self.lost_blobs(image.id)):
+                await self._content.check_blobs(blobs)
+                image = await self._fetch(registry_pull, target, trusted=())
             await registry_pull.finish(target)
         is_same = [record.id for record in previous if record is not None] == [image.id]
         is_same = is_same and not is_damaged
@@ -166,3 +169,16 @@ class ImageStore(LocalImages):
         progress(Progress(status=f"Digest: {target.named_digest}"))
         progress(Progress(status=f"Status: {status} {reference.familiar}"))
         return image
+
+    async def _verify_present(self, image: Image, name: str, auth: RegistryAuth | None) -> None:
+        """Verify an image that is pulled again. Reading a large one must not delay the pull."""
+        if image.size <= _SMALL_IMAGE_BYTES:
+            await self.verify(image.id)
+        else:
+            await self.verify_changed(image)
+            self.suspects.pulled_again(Suspect(image_id=image.id, name=name, auth=auth))
+
+    async def _fetch(self, pull: Pull, target: PullTarget, trusted: Collection[str]) -> Image:
+        async with self.temporary_directory() as work:
+            incoming = await pull.fetch(target, work)
+            return await self.add(incoming, pull.report_unpacked, trusted=trusted)

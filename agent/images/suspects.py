@@ -1,4 +1,4 @@
-"""Decides when failing tasks make the node verify their image."""
+"""Decides when failing tasks and repeated pulls make the node verify an image."""
 
 import asyncio
 from collections import Counter
@@ -15,7 +15,7 @@ TRUSTED_SECONDS = 24 * 3600.0
 
 
 class Suspect(msgspec.Struct, frozen=True, kw_only=True):
-    """An image of a failed task, with the name and credentials by which the task pulls it."""
+    """An image to verify, with the name and credentials by which it is pulled."""
 
     image_id: str
     name: str
@@ -31,10 +31,17 @@ class Suspects:
         self._failures = Counter[str]()
         self._waiting: dict[str, Suspect] = {}
         self._taken_at: dict[str, float] = {}
+        self._pulled_at: dict[str, float] = {}
+
+    def pulled_again(self, suspect: Suspect) -> None:
+        self._pulled_at = self._recent(self._pulled_at)
+        if suspect.image_id not in self._pulled_at:
+            self._pulled_at[suspect.image_id] = self._now()
+            self._waiting.setdefault(suspect.image_id, suspect)
+            self.wake.set()
 
     def task_failed(self, suspect: Suspect) -> None:
-        since = self._now() - TRUSTED_SECONDS
-        self._taken_at = {image: at for image, at in self._taken_at.items() if at > since}
+        self._taken_at = self._recent(self._taken_at)
         if suspect.image_id in self._taken_at:
             return
         self._failures[suspect.image_id] += 1
@@ -43,14 +50,18 @@ class Suspects:
             self.wake.set()
 
     def take(self) -> Suspect | None:
-        """Return the next image to verify. Its failures are ignored from now on."""
+        """Return the next image to verify. If failures led to that, later ones are ignored."""
         if not self._waiting:
             return None
         suspect = self._waiting.pop(next(iter(self._waiting)))
-        del self._failures[suspect.image_id]
-        self._taken_at[suspect.image_id] = self._now()
+        if self._failures.pop(suspect.image_id, 0) >= FAILURES:
+            self._taken_at[suspect.image_id] = self._now()
         return suspect
 
     def was_repaired(self, image_id: str) -> None:
-        """Count an image's failures again: a disk that has damaged it may do so again."""
+        """Count failures and pulls again: a disk that has damaged an image may do so again."""
         self._taken_at.pop(image_id, None)
+        self._pulled_at.pop(image_id, None)
+
+    def _recent(self, times: dict[str, float]) -> dict[str, float]:
+        return {image: at for image, at in times.items() if at > self._now() - TRUSTED_SECONDS}

@@ -59,6 +59,7 @@ class Unpacker:
     def __init__(self, limits: dict[str, Any]) -> None:
         self._limits = limits
         self.size = 0
+        self.replaced = 0
         self.members = 0
         self._times: dict[str, float] = {}
 
@@ -140,12 +141,12 @@ class Unpacker:
         if mode is None:
             return
         if stat.S_ISDIR(mode):
-            _remove_tree(path)
+            self.replaced += _remove_tree(path)
             gone = [known for known in self._times if f"{known}/".startswith(f"{path}/")]
             for known in gone:
                 del self._times[known]
         else:
-            os.unlink(path)
+            self.replaced += _unlink(path)
 
     def _whiteout(self, directory: str, name: str) -> None:
         if name == OPAQUE_MARKER:
@@ -298,10 +299,18 @@ def _mode(path: str) -> int | None:
         return None
 
 
-def _remove_tree(path: str) -> None:
+def _unlink(path: str) -> int:
+    """Delete a file, and return the bytes of content that are gone with it."""
+    status = os.lstat(path)
+    os.unlink(path)
+    return status.st_size if stat.S_ISREG(status.st_mode) and status.st_nlink == 1 else 0
+
+
+def _remove_tree(path: str) -> int:
+    """Like `_unlink`, for a directory."""
+    size = 0
     for directory, folders, files in os.walk(path, topdown=False):
-        for name in files:
-            os.unlink(f"{directory}/{name}")
+        size += sum(_unlink(f"{directory}/{name}") for name in files)
         for name in folders:
             inner = f"{directory}/{name}"
             if os.path.islink(inner):
@@ -309,6 +318,7 @@ def _remove_tree(path: str) -> None:
             else:
                 os.rmdir(inner)
     os.rmdir(path)
+    return size
 
 
 def _restrict(target: str, limits: dict[str, Any]) -> None:
@@ -347,7 +357,12 @@ def unpack(source: Iterator[bytes], limits: dict[str, Any]) -> dict[str, Any]:
     if PROJECT_FILES_HEADER in archive.pax_headers and stream.total <= archive.offset:
         raise Refused("its archive is incomplete: the end blocks are missing")
     unpacker.finish()
-    return {"size": unpacker.size, "members": unpacker.members, "diff_id": stream.diff_id()}
+    return {
+        "size": unpacker.size,
+        "replaced": unpacker.replaced,
+        "members": unpacker.members,
+        "diff_id": stream.diff_id(),
+    }
 
 
 def _growing(blob: int, caller: int) -> Iterator[bytes]:

@@ -20,6 +20,7 @@ _CHUNK = 1 << 16
 class _Layer(msgspec.Struct, frozen=True, kw_only=True):
     size: int
     members: int
+    replaced: int = 0
     diff_id: str
 
 
@@ -68,7 +69,7 @@ class Unpacker:
             ours.shutdown(socket.SHUT_WR)
             layer = _parse_outcome(name, await _read_all(ours))
         return layer.diff_id, LayerFiles(
-            directory=target, size=layer.size, members=layer.members
+            directory=target, size=layer.size, members=layer.members, replaced=layer.replaced
         )
 
 

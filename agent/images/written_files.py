@@ -27,6 +27,7 @@ class LayerFiles(msgspec.Struct, frozen=True, kw_only=True):
     directory: Path
     size: int
     members: int
+    replaced: int = 0  # the part of `size` that later members have replaced
 
 
 class WrittenFiles(msgspec.Struct, frozen=True, kw_only=True):

@@ -13,7 +13,7 @@ import stat
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
-from agent.disk import overlay_attributes
+from agent.disk import overlay_attributes, overlay_layers
 from agent.runtime.oci.request import ResolvedDevice, User
 from agent.runtime.oci.users import find_user
 from shoal.common.linux import libc
@@ -23,9 +23,7 @@ from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted
 UPPER = "upper"
 WORK = "work"
 MERGED = "merged"
-_LINKS = "lower"  # symlinks with short names, so that many layers fit into one mount call
 
-_PAGE = 4096  # maximum length of mount(2)'s options, with the final 0
 _OPENAT2 = 437
 _OPEN_ATTEMPTS = 100_000  # a few microseconds each
 _RESOLVE_IN_ROOT = 0x10
@@ -59,14 +57,14 @@ def mount(directory: Path, layers: Sequence[Path], *, is_volatile: bool = False)
         return merged
     if not layers:
         raise InvalidArgument("an image without layers has no root file system to mount")
-    with _shortened(directory / _LINKS, layers) as lower:
+    with overlay_layers.lower_option(merged, layers) as lower:
         writable = f"upperdir={directory / UPPER},workdir={directory / WORK}"
-        options = f"lowerdir={':'.join(lower)},{writable}{overlay_attributes.MOUNT_OPTIONS}"
+        options = f"{lower},{writable}{overlay_attributes.MOUNT_OPTIONS}"
         options += ",volatile" if is_volatile else ""
-        if len(os.fsencode(options)) >= _PAGE:
+        if len(os.fsencode(options)) >= overlay_layers.MAX_OPTIONS:
             raise ResourceExhausted(
-                f"{len(layers)} layers in {directory} exceed the limit of {_PAGE} bytes for"
-                " mount options"
+                f"{len(layers)} layers in {directory} exceed the limit of"
+                f" {overlay_layers.MAX_OPTIONS} bytes for mount options"
             )
         libc.mount("overlay", merged, 0, "overlay", options)
     return merged
@@ -77,8 +75,7 @@ def unmount(directory: Path) -> None:
     merged = directory / MERGED
     while os.path.ismount(merged):
         libc.detach_mount(merged)
-    for link in (directory / _LINKS).glob("*"):
-        link.unlink()
+    overlay_layers.remove_links(merged)
 
 
 def mount_shm(mountpoint: Path, size: int) -> None:
@@ -304,28 +301,6 @@ def block_device(path: str) -> tuple[int, int]:
     if not stat.S_ISBLK(found.st_mode):
         raise InvalidArgument(f"{path} is not a block device", field="HostConfig.Blkio")
     return os.major(found.st_rdev), os.minor(found.st_rdev)
-
-
-@contextlib.contextmanager
-def _shortened(links: Path, layers: Sequence[Path]) -> Iterator[list[str]]:
-    """Yield the layers' paths, shortened via symlinks if too long for mount(2).
-
-    The symlinks are created in `links`, and addressed through `/proc/self/fd`.
-    """
-    plain = [str(layer) for layer in layers]
-    if sum(len(os.fsencode(path)) + 1 for path in plain) < _PAGE // 2:
-        yield plain
-        return
-    links.mkdir(exist_ok=True)
-    for number, layer in enumerate(layers):
-        link = links / f"{number:x}"
-        link.unlink(missing_ok=True)
-        link.symlink_to(layer)
-    descriptor = os.open(links, os.O_PATH | os.O_DIRECTORY)
-    try:
-        yield [f"/proc/self/fd/{descriptor}/{number:x}" for number in range(len(layers))]
-    finally:
-        os.close(descriptor)
 
 
 def _open_or_create(

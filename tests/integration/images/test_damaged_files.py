@@ -1,5 +1,6 @@
 """Each kind of file in the image store is damaged in each way, and costs only its own image."""
 
+from agent.runtime.oci import rootfs
 import os
 import shutil
 from datetime import UTC, datetime
@@ -195,6 +196,22 @@ async def test_mounted_layer_is_kept_when_nothing_else_is_left(host, tmp_path):
         assert not host.layer(OWN).exists()
     finally:
         libc.detach_mount(merged)
+
+
+@pytest.mark.parametrize(("name", "more"), [("many", 40), ("with space", 1)])
+async def test_mounted_layer_is_kept_however_the_overlay_names_it(tmp_path, name, more):
+    host = await Host(tmp_path / name).start()
+    await host.store.load(pieces(docker_archive(BASE, TOP, tags=("x:1",))))
+    others = [host.state / f"{number:064}" for number in range(more)]
+    for other in others:
+        other.mkdir()
+    merged = rootfs.mount(tmp_path / "fs", [host.layer(TOP), *others])
+    try:
+        await host.store.remove("x:1")
+        assert (merged / "etc/c").read_bytes() == b"upper"
+        assert not host.layer(BASE).exists()
+    finally:
+        rootfs.unmount(tmp_path / "fs")
 
 
 @pytest.mark.parametrize("kind", ["catalog", "catalog copy"])

@@ -9,8 +9,8 @@ from unittest.mock import Mock
 import pytest
 
 from agent.disk.overlay_attributes import OPAQUE
-from agent.images import layers, repair
-from agent.images.blobs import LostBlob
+from agent.images import layers, repair, store
+from agent.images.blobs import BlobStore, LostBlob
 from agent.images.new_image import Draft, ImageMaker
 from agent.images.repair import ImageRepair
 from agent.images.suspects import FAILURES, Suspect
@@ -133,6 +133,102 @@ async def test_load_without_room_fails_only_for_a_changed_layer(host, monkeypatc
     (host.layer(BASE) / "etc/a").write_bytes(b"")
     with pytest.raises(ResourceExhausted, match="may be damaged, and the disk has no room"):
         await host.store.load(pieces(archive))
+
+
+@pytest.mark.parametrize(
+    "disk",
+    [
+        pytest.param(Mock(free=1 << 30, total=100 << 30), id="under 2 % would stay free"),
+        pytest.param(Mock(free=(16 << 20) + 4096, total=1 << 20), id="no block for each file"),
+    ],
+)
+async def test_layer_check_does_not_use_up_the_disk(host, monkeypatch, disk):
+    await host.store.load(pieces(archive := docker_archive(BASE)))
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: disk)
+    (host.layer(BASE) / "etc/a").write_bytes(b"")
+    with pytest.raises(ResourceExhausted, match="no room"):
+        await host.store.load(pieces(archive))
+
+
+@pytest.mark.parametrize(
+    "members",
+    [
+        pytest.param([entry("a", b"first"), entry("a", b"second")], id="path twice"),
+        pytest.param(
+            [entry("d/a", b"first"), entry("d", type=tarfile.SYMTYPE, linkname="b")],
+            id="replaced directory",
+        ),
+        pytest.param(
+            [entry("a", b"1st"), entry("b", type=tarfile.LNKTYPE, linkname="a"), entry("a")],
+            id="replaced hard link",
+        ),
+        pytest.param([entry(".", type=tarfile.DIRTYPE, mtime=1 << 32)], id="future time"),
+    ],
+)
+async def test_unusual_intact_layer_does_not_look_changed(host, members):
+    await host.store.load(pieces(docker_archive(layer := tar(*members, entry("z", b"z")))))
+    stored = host.store._content.layers
+    assert not await stored.looks_changed(sha(layer))
+    await stored.verify(sha(layer), sha(layer))
+    assert not await stored.looks_changed(sha(layer))
+    (host.layer(layer) / "z").write_bytes(b"y")
+    assert await stored.looks_changed(sha(layer))
+
+
+async def test_layer_stored_while_the_clock_was_ahead_does_not_look_changed(host):
+    await host.store.load(pieces(docker_archive(BASE)))
+    os.utime(host.blob(sha(BASE)), (1 << 32, 1 << 32))
+    assert not await host.store._content.layers.looks_changed(sha(BASE), sha(BASE))
+
+
+@pytest.fixture
+def large(monkeypatch):
+    """Makes each image count as large."""
+    monkeypatch.setattr(store, "_SMALL_IMAGE_BYTES", 0)
+
+
+def damage_unseen(host):
+    """Change a file of TOP as a disk does: sizes and times do not show it."""
+    zeroed(file := host.layer(TOP) / "etc/c")
+    host.layer(TOP).with_suffix(".json").touch()
+    return file
+
+
+async def test_pull_of_large_intact_image_reads_no_layer(host, pulled, large, monkeypatch):
+    read = Mock(wraps=BlobStore.check)
+    monkeypatch.setattr(BlobStore, "check", lambda *arguments: read(*arguments))
+    monkeypatch.setattr(layers, "tree_digest", Mock(side_effect=AssertionError))
+    manifest, blobs = oci_image(BASE)
+    host.registry.blobs |= blobs
+    host.registry.put("2", manifest)
+    for name in (pulled, pulled.replace("x:1", "x:2")):
+        await host.store.pull(name)
+    assert list(blobs)[1] not in [call.args[1] for call in read.call_args_list]
+
+
+@pytest.mark.parametrize("damaged", ["file", "blob", "file and blob"])
+async def test_pull_of_large_image_repairs_what_looks_changed(host, pulled, large, damaged):
+    file, blob = host.layer(TOP) / "etc/c", host.blob(list(host.registry.blobs)[2])
+    before = blob.read_bytes()
+    for name in damaged.split(" and "):
+        zeroed({"file": file, "blob": blob}[name])
+    await host.store.pull(pulled)
+    assert (file.read_bytes(), blob.read_bytes()) == (b"upper", before)
+    assert not host.problems()
+
+
+async def test_pull_of_small_image_repairs_unseen_damage_at_once(host, pulled):
+    file = damage_unseen(host)
+    await host.store.pull(pulled)
+    assert file.read_bytes() == b"upper"
+
+
+async def test_pull_of_large_image_repairs_unseen_damage_in_background(host, pulled, large):
+    file = damage_unseen(host)
+    await host.store.pull(pulled)
+    await ImageRepair(host.store, HostProblems(host.run)).repair()
+    assert file.read_bytes() == b"upper"
+    assert str(file) in host.problems()[0].reason
 
 
 async def test_pull_of_another_image_repairs_shared_layer(host, pulled):

@@ -55,3 +55,17 @@ def test_image_is_verified_at_second_failure_and_again_after_a_day():
     assert [fail() for _ in range(5)] == [None, suspect, None, None, None]
     now.return_value = TRUSTED_SECONDS
     assert [fail(), fail()] == [None, suspect]
+
+
+def test_pulls_verify_an_image_once_a_day_and_do_not_hide_its_failures():
+    now = Mock(return_value=0.0)
+    suspects, suspect = Suspects(now), Suspect(image_id="sha256:a", name="web:1")
+
+    def after(event):
+        event(suspect)
+        return suspects.take()
+
+    assert [after(suspects.pulled_again) for _ in range(2)] == [suspect, None]
+    assert [after(suspects.task_failed) for _ in range(2)] == [None, suspect]
+    now.return_value = TRUSTED_SECONDS
+    assert after(suspects.pulled_again) == suspect
