@@ -8,7 +8,6 @@ from pathlib import Path
 import msgspec
 from aiohttp import web
 
-from agent.cluster import journal
 from agent.engine.engine import Engine
 from agent.volumes.records import Volume
 from shoal.common.aio.pacing import paced
@@ -16,6 +15,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.shared_filters import PruneFilters
+from shoal.model import state_records
 from shoal.model.api import docker_routes
 from shoal.model.container import EngineJSON
 from shoal.model.errors import Conflict, NotFound, Unimplemented
@@ -156,7 +156,7 @@ class VolumeHandlers:
 
     def _check_users_are_known(self) -> None:
         causes = [container.damage for container in self._engine.registry if container.damage]
-        claims = self._volumes.directory.with_name(journal.FILE)
+        claims = self._volumes.directory.with_name(state_records.JOURNAL)
         if self._engine.damaged_files.is_reported(claims):
             causes.append(f"{claims} is damaged")
         if causes:
