@@ -10,7 +10,11 @@ from manager.backup.restore.restorer import Restorer
 from manager.ca.authority import EtcdAuthority
 from manager.membership.intact_files import require_right_data_key
 from manager.membership.secret_files import ManagerFiles
-from shoal.common.cluster.vital_files import keep_spare_copies, repair_vital_files
+from shoal.common.cluster.vital_files import (
+    data_key_file,
+    keep_spare_copies,
+    repair_vital_files,
+)
 from shoal.common.host.config import HostConfig
 from shoal.model.errors import Internal
 from tests.unit.shoal.common.test_vital_files import (
@@ -41,15 +45,18 @@ async def test_key_that_does_not_decrypt_the_store_is_reported(config, name):
     assert f"manager/{name} is damaged: it does not decrypt" in reasons(config)
 
 
-def test_restored_key_survives_a_review_between_the_writes(config, monkeypatch):
+def test_restored_key_survives_a_review_that_has_read_the_old_key(config, monkeypatch):
     files, now = ManagerFiles(config), datetime(2026, 1, 1, tzinfo=UTC)
-    save_tls = files.save_tls
+    save_data_key, spare = files.save_data_key, data_key_file(config).spare
 
-    def save_and_review(**contents):
-        save_tls(**contents)
+    def save_during_review(key):
+        """The agent reads the files before the key is saved, and writes the spare after it."""
         keep_spare_copies(config)
+        reviewed = spare.read_bytes()
+        save_data_key(key)
+        spare.write_bytes(reviewed)
 
-    monkeypatch.setattr(files, "save_tls", save_and_review)
+    monkeypatch.setattr(files, "save_data_key", save_during_review)
     authorities = Mock(
         etcd=lambda: EtcdAuthority.create(now),
         secrets=lambda: Mock(unlock_key=""),
