@@ -1,6 +1,7 @@
 """The leader's controller for scheduled backups."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Protocol
 
@@ -18,6 +19,8 @@ from shoal.common.clock import Clock
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import ClusterError
+from shoal.model.image_backups import ImageBackup
+from shoal.model.image_verification import ImageVerification
 
 _log = structlog.get_logger(__name__)
 
@@ -80,6 +83,7 @@ class ScheduledBackups:
         If the store refuses the result, only the write is retried. Repeating the backup would
         push older ones out of the retention.
         """
+        await self._end_cancelled_work()
         if not self._unstored_result:
             schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
             if schedule is None or paused_place(self._memory) is not None:
@@ -98,6 +102,18 @@ class ScheduledBackups:
         self._unstored_result = ()
         await self._memory.wait_for(outcome.revision)
         return 0.0
+
+    async def _end_cancelled_work(self) -> None:
+        """Clear the marks of an upload or check that a change of leader has cancelled."""
+        memory = self._memory
+        records: list[ImageBackup | ImageVerification] = [*memory.all_keyed(ImageBackup)]
+        records += memory.all_keyed(ImageVerification)
+        if changes := tuple(
+            Update(replace(r, busy_until=None)) for r in records if r.busy_until
+        ):
+            with suppress(ClusterError):  # a full store must not prevent the backup
+                outcome = await self._commit.commit([Group(changes, "image work cancelled")])
+                await memory.wait_for(outcome.revision)
 
     async def _has_caught_up_on_images(self) -> bool:
         """Retry images that have failed. Only a success is worth a backup that records it."""

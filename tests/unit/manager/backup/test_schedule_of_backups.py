@@ -1,7 +1,7 @@
 """The leader takes backups when they are due, and missed backups are reported."""
 
 import asyncio
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -13,6 +13,7 @@ from manager.backup.schedule import run_now, set_schedule
 from manager.backup.scheduled_backups import Save, ScheduledBackups
 from manager.backup.snapshot import read_snapshot
 from manager.backup.status import backup_status, begun_backup, overdue
+from manager.backup.storage_names import storage_name
 from manager.control.wait_until import wait_until
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
@@ -32,8 +33,10 @@ from shoal.model.backup import (
     ScheduleRequest,
     ScheduleSpec,
 )
-from shoal.model.changes import Decision
+from shoal.model.changes import Create, Decision
 from shoal.model.errors import InvalidArgument
+from shoal.model.image_backups import ImageBackup
+from shoal.model.image_verification import ImageVerification
 from shoal.model.requested_backups import RequestedBackups
 from tests.builders import at, make_cluster, settle, tables
 from tests.controllers import run_controller
@@ -112,6 +115,28 @@ async def test_backup_is_taken_once_while_the_store_is_full() -> None:
         assert await wait_until(memory, lambda: bool(backup_status(memory, now).last_at), 60)
         group.stop()
     assert len(saved) == 1
+
+
+@pytest.mark.looptime
+async def test_image_work_of_an_earlier_leader_does_not_hide_an_overdue_backup() -> None:
+    async with running_manager() as manager, stoppable_group() as group:
+        memory, now = manager.memory, manager.clock.now()
+        busy = {"busy_until": now + timedelta(hours=2)}
+        storage = storage_name(request().spec.destination)
+        await manager.write(
+            *set_schedule(memory, request(), manager.sealer, now).changes,
+            Create(ImageBackup(id=ImageBackup.id_for(SCHEDULED), **busy)),
+            Create(
+                ImageVerification(
+                    id=ImageVerification.id_for(SCHEDULED), storage=storage, **busy
+                )
+            ),
+        )
+        later = now + timedelta(minutes=10)
+        assert not overdue(memory, later)
+        group.start(take_backups(manager, lambda *_: asyncio.Future()), name="backups")
+        assert await wait_until(memory, lambda: "is overdue" in overdue(memory, later), 60)
+        group.stop()
 
 
 def test_backup_is_overdue_if_no_leader_takes_it() -> None:
