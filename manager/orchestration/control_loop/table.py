@@ -64,6 +64,7 @@ from manager.orchestration.scheduler import (
     anonymous_volumes,
     app_placements,
     host_mounts,
+    obstacles,
     outdated_copies,
     rebalance,
     schedule,
@@ -193,7 +194,7 @@ TABLE: tuple[Row, ...] = (
         "image first",
         service_rules.prepared_task,
         service_rules.all_services,
-        image_first.decide,
+        partial(image_first.decide, obstructed=obstacles.obstructed_tasks),
         UPDATE_MESSAGE,
     ),
     Row(

@@ -5,6 +5,7 @@ creates the container. `decide`, keyed by service, then stops the old task, and 
 starts the new one after that. A failed pull fails the new task while the old one still runs.
 """
 
+from collections.abc import Callable, Container, Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
@@ -22,9 +23,12 @@ from manager.serving import IMAGE_FIRST, kept_predecessor
 from manager.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.changes import NOTHING, Create, Decision, Group, Update
-from shoal.model.ids import IdSource, ServiceID
+from shoal.model.ids import IdSource, ServiceID, TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+
+Obstructed = Callable[[View, Sequence[Task], datetime], Container[TaskID]]
+"""Returns those pending tasks that may get a node only after their old tasks have stopped."""
 
 
 def can_keep(view: View, old: Task) -> bool:
@@ -46,19 +50,27 @@ def create_beside(
     return Create(replace(created.object, desired_state=TaskState.READY))
 
 
-def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
+def decide(
+    view: View, key: str, now: datetime, ids: IdSource, *, obstructed: Obstructed
+) -> Decision:
     """Stop the old tasks of a service whose successors need nothing else."""
     service = view.service(ServiceID(key))
     if service is None:
         return NOTHING
     make = TaskMaker(view, service, now, ids)
+    pairs = [
+        (task, old)
+        for task in view.tasks_of_service(service.id)
+        if (old := kept_predecessor(view, task)) is not None
+        if not (task.ended or make.is_outdated(task)) and make.is_outdated(old)
+        if _may_await_stop(view, task)
+    ]
+    pending = [task for task, _ in pairs if task.status.state is TaskState.PENDING]
+    in_need = obstructed(view, pending, now) if pending else ()
     groups: list[Group] = []
     wakes: list[datetime] = []
-    for task in view.tasks_of_service(service.id):
-        old = kept_predecessor(view, task)
-        if old is None or task.ended or make.is_outdated(task) or not make.is_outdated(old):
-            continue
-        if not _awaits_only_stop(view, task):
+    for task, old in pairs:
+        if task.status.state is TaskState.PENDING and task.id not in in_need:
             continue
         if (due := end_of_delay(task, now)) > now:
             wakes.append(due)
@@ -75,11 +87,10 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
 
 
-def _awaits_only_stop(view: View, task: Task) -> bool:
-    """Whether the new task is prepared, or gets no node while the old one runs.
+def _may_await_stop(view: View, task: Task) -> bool:
+    """Whether the new task is prepared, or gets no IP address or node.
 
-    The old task may hold the last IP address, or a replicated volume that has to move. An
-    earlier successor that is still stopping may be the obstacle instead.
+    An earlier successor that is still stopping may be the obstacle, instead of the old task.
     """
     if task.status.state >= TaskState.ASSIGNED:
         return task.status.state >= TaskState.READY and why_it_must_leave(view, task) is None
