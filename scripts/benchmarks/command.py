@@ -134,6 +134,7 @@ def _add_failover_benchmarks(
     lost_host: argparse.ArgumentParser, loss: argparse.ArgumentParser
 ) -> None:
     lost_host.add_argument("--rounds", type=int, default=10)
+    lost_host.add_argument("--commit", action="append", default=[])
     loss.add_argument("--percent", type=float, default=3.0)
     loss.add_argument("--seconds", type=float, default=600.0)
 
@@ -297,7 +298,7 @@ _MEASURES: Mapping[str, Callable[[argparse.Namespace], dict[str, Any]]] = {
         arguments.replicas, arguments.seconds, arguments.commit
     ),
     "network": lambda arguments: network.network(arguments.rounds, arguments.seconds),
-    "failover": lambda arguments: failover.failover(arguments.rounds),
+    "failover": lambda arguments: failover.failover(arguments.rounds, arguments.commit),
     "loss": lambda arguments: failover.packet_loss(arguments.percent, arguments.seconds),
     "dns": lambda arguments: dns_records.dns_records(arguments.rounds),
     "endpoints": lambda arguments: endpoints.endpoints(

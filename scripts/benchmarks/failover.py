@@ -2,7 +2,8 @@
 
 Hosts fail by a power cut, which may still close their connections, or by an unplugged cable,
 which does not. Each case is repeated on one cluster of three managers and two workers, and the
-host is brought back before the next. `packet_loss` counts what a lossy network disturbs.
+host is brought back before the next. `--commit` then does the same with an earlier Shoal.
+`packet_loss` counts what a lossy network disturbs.
 """
 
 import subprocess
@@ -15,15 +16,26 @@ from urllib.parse import quote
 
 import msgspec
 
-from scripts.benchmarks.host import ROOT, Host, sandbox, wait_until
+from scripts.benchmarks.host import Host, sandbox, wait_until
+from tests.upgrade.versions import earlier
 
 REPLICAS = 20
 
 
-def failover(rounds: int) -> dict[str, Any]:
+def failover(rounds: int, commits: Sequence[str]) -> dict[str, Any]:
     """Return seconds from the failure until recovery, sorted."""
-    with sandbox(3, 2) as hosts:
-        cluster = _Cluster(hosts)
+    found = _failover(rounds, sys.executable)
+    for commit in commits:
+        with earlier(commit) as version:
+            for case, before in _failover(rounds, str(version.python)).items():
+                ratio = round(found[case]["median_s"] / before["median_s"], 2)
+                found[case] |= {commit: before, f"ratio_to_{commit}": ratio}
+    return found
+
+
+def _failover(rounds: int, python: str) -> dict[str, Any]:
+    with sandbox(3, 2, python) as hosts:
+        cluster = _Cluster(hosts, python)
         victims = [("w1", "w2")[number % 2] for number in range(rounds)]
         lost = [cluster.lose_worker(victim, ("kill",), ("start",)) for victim in victims]
         cut = [
@@ -85,7 +97,8 @@ def summary(seconds: list[float]) -> dict[str, Any]:
 
 
 class _Cluster:
-    def __init__(self, hosts: list[Host]) -> None:
+    def __init__(self, hosts: list[Host], python: str = sys.executable) -> None:
+        self._python = python
         # Directories are <sandbox>/<host>/run.
         self._name = hosts[0].run.parent.parent.name
         self._hosts = {host.run.parent.name: host for host in hosts}
@@ -142,8 +155,8 @@ class _Cluster:
             wait_until(back.serves, f"the manager of {victim} is back")
 
     def _sandbox(self, host: str, verb: str, *words: str) -> None:
-        command = [sys.executable, "-m", "shoal.cli", "sandbox", verb, host, *words]
-        subprocess.run([*command, "--name", self._name], check=True, cwd=ROOT)
+        command = [self._python, "-m", "shoal.cli", "sandbox", verb, host, *words]
+        subprocess.run([*command, "--name", self._name], check=True, cwd="/")
 
 
 def _nodes(at: Host) -> list[dict[str, Any]]:
