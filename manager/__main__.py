@@ -35,10 +35,11 @@ from manager.membership.etcd_join import (
 from manager.membership.etcd_member import EtcdMember, StoreDamaged
 from manager.membership.force_new_cluster import force_new_cluster
 from manager.membership.intact_files import require_right_data_key, wait_for_intact_files
-from manager.membership.integrity.comparison import Copies, ask_through_agent
+from manager.membership.integrity.comparison import Copies
 from manager.membership.integrity.copy_checks import CopyChecks
 from manager.membership.integrity.digests import serving_digests
 from manager.membership.integrity.etcd_watch import EtcdWatch
+from manager.membership.integrity.peer_digests import PeerDigests
 from manager.membership.integrity.repair import Repair
 from manager.membership.secret_files import ManagerFiles
 from manager.store.etcd import EtcdKV, connect
@@ -223,7 +224,7 @@ class Manager:
             self._config, identity, partial(load_managers, self._config.state), files
         )
         repair = Repair(self._config, member, member_api.discard, member_api.has_peers)
-        ask = partial(ask_through_agent, self._config, host.identity)
+        ask = PeerDigests(self._config, host.identity).ask
         reports = HostProblems(self._config.run)
         checks = CopyChecks(
             kv, Copies(kv, identity.node_id, ask), reports, self._config.hostname

@@ -532,12 +532,17 @@ Global___Heartbeat: _TypeAlias = Heartbeat  # noqa: Y015
 class HeartbeatAck(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    TIME_FIELD_NUMBER: _builtins.int
+    time: _builtins.float
+    """The manager's Unix time. Since version 0.5."""
     def __init__(
         self,
+        *,
+        time: _builtins.float = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["time", b"time"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,10 +2,12 @@
 
 It asks on the join port, which still works when a wrong clock makes each side refuse the
 other's certificate. Managers cannot read this host's problems then, so it tells them too.
+Each question costs a TLS handshake, so it asks rarely while the heartbeats show the same time.
 """
 
 import asyncio
 from collections.abc import Callable, Sequence
+from typing import Protocol
 
 import structlog
 
@@ -24,12 +26,26 @@ _STEP_SECONDS = 5.0
 _LONGEST_SECONDS = 3600.0
 
 
+def _is_large(seconds: float) -> bool:
+    return abs(seconds) > MAX_SKEW.total_seconds()
+
+
 def judge(skews: Sequence[ClockSkew]) -> ClockSkew | None:
     """Return the typical difference, if at least half of the managers disagree."""
-    large = [skew for skew in skews if abs(skew.seconds) > MAX_SKEW.total_seconds()]
+    large = [skew for skew in skews if _is_large(skew.seconds)]
     if not large or 2 * len(large) < len(skews):
         return None
     return sorted(large, key=lambda skew: (skew.seconds, skew.manager))[len(large) // 2]
+
+
+class Managers(Protocol):
+    """Implemented by `ClusterAgent`."""
+
+    def manager_addresses(self) -> Sequence[str]: ...
+
+    def manager_clock(self) -> float | None:
+        """Return the Unix time of the session's manager minus `monotonic()`, if it is known."""
+        ...
 
 
 class ClockWatch:
@@ -38,7 +54,7 @@ class ClockWatch:
     def __init__(
         self,
         current: CurrentIdentity,
-        managers: Callable[[], Sequence[str]],
+        managers: Managers,
         problems: HostProblems,
         clock: Clock,
         on_change: Callable[[], None],
@@ -49,6 +65,7 @@ class ClockWatch:
         self._clock = clock
         self._on_change = on_change
         self._skew: ClockSkew | None = None
+        self._do_all_agree = False
         self._challenges: dict[str, str] = {}
         self._interval = CLOCK_SECONDS
         self._known_start = self._wall_start()
@@ -65,8 +82,10 @@ class ClockWatch:
 
     async def compare(self) -> None:
         """Ask each manager once, and report or end the problem."""
-        skew = judge(await self._ask_all(None))
-        if skew is None:
+        skews = await self._ask_all(None)
+        agreeing = sum(not _is_large(skew.seconds) for skew in skews)
+        self._do_all_agree = agreeing == len(self._managers.manager_addresses())
+        if (skew := judge(skews)) is None:
             self._problems.end(SKEW)
         else:
             self._problems.report(skew_problem(skew))
@@ -79,11 +98,16 @@ class ClockWatch:
         """Return the time at which the monotonic clock began. Setting the clock changes it."""
         return self._clock.now().timestamp() - monotonic()
 
+    def _is_confirmed(self) -> bool:
+        theirs = self._managers.manager_clock()
+        is_same = theirs is not None and not _is_large(self._wall_start() - theirs)
+        return self._do_all_agree and is_same
+
     async def _wait(self, seconds: float) -> None:
-        """Wait for some time, or until the clock is set."""
-        due = monotonic() + seconds
-        while abs(self._wall_start() - self._known_start) <= MAX_SKEW.total_seconds():
-            if monotonic() >= due:
+        """Wait for some time, longer while all clocks agree, or until this one is set."""
+        began = monotonic()
+        while not _is_large(self._wall_start() - self._known_start):
+            if monotonic() - began >= (_LONGEST_SECONDS if self._is_confirmed() else seconds):
                 return
             await asyncio.sleep(_STEP_SECONDS)
         self._known_start = self._wall_start()
@@ -93,7 +117,7 @@ class ClockWatch:
         async with asyncio.TaskGroup() as group:
             asked = [
                 group.create_task(self._ask(manager, report), name="clock of a manager")
-                for manager in self._managers()
+                for manager in self._managers.manager_addresses()
             ]
         return [skew for task in asked if (skew := task.result()) is not None]
 

@@ -175,6 +175,10 @@ class ClusterAgent:
             return "error"
         return "active" if self._had_session or self._worker.stamp.revision else "pending"
 
+    def manager_clock(self) -> float | None:
+        """Return `Session.manager_clock`, or None without a session."""
+        return self._session.manager_clock if self._session is not None else None
+
     def manager_addresses(self) -> tuple[str, ...]:
         """Return the managers' addresses, best first, for calls outside the session.
 

@@ -160,8 +160,8 @@ class HostCluster:
             async with stoppable_group() as group:
                 self._node_tasks = group
                 group.start(renewal.run(), name="certificate renewal")
-                problems, managers = HostProblems(self._config.run), agent.manager_addresses
-                clocks = ClockWatch(current, managers, problems, self._clock, renewal.check_now)
+                problems = HostProblems(self._config.run)
+                clocks = ClockWatch(current, agent, problems, self._clock, renewal.check_now)
                 group.start(clocks.run(), name="clock")
                 group.start(self._follow_role(), name="role")
                 group.start(

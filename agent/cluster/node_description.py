@@ -55,6 +55,9 @@ class NodeDescriber:
         self._network = network
         self._current = current
         self._store_outage = StoreOutage(HostProblems(config.run))
+        self._platform = Platform(architecture=platform.machine(), os=platform.system().lower())
+        self._generic_resources = parse_generic_resources(config.generic_resources)
+        self._labels = {**label_map(config.labels), CAPABLE_LABEL: "true"}
 
     def _store_entries(self) -> tuple[tuple[str, str], ...]:
         is_manager = self._current.get().role is Role.MANAGER
@@ -66,17 +69,15 @@ class NodeDescriber:
         return NodeReport(
             description=NodeDescription(
                 hostname=self._config.hostname,
-                platform=Platform(
-                    architecture=platform.machine(), os=platform.system().lower()
-                ),
+                platform=self._platform,
                 resources=Resources(
                     nano_cpus=(os.cpu_count() or 1) * _BILLION,
                     memory_bytes=memory,
-                    generic_resources=parse_generic_resources(self._config.generic_resources),
+                    generic_resources=self._generic_resources,
                 ),
                 engine=EngineDescription(
                     engine_version=versions.ENGINE,
-                    labels={**label_map(self._config.labels), CAPABLE_LABEL: "true"},
+                    labels=self._labels,
                     plugins=(
                         *_PLUGINS,
                         *self._plugins.entries(),

@@ -75,7 +75,8 @@ class Session:
     """One session with a manager; call `run` only once.
 
     `time_limit`: seconds in which the manager has to welcome this node; `routes`: returns the
-    host's own routes.
+    host's own routes. `manager_clock` is the manager's Unix time minus `monotonic()`, or None
+    if it has not sent its time.
     """
 
     def __init__(
@@ -100,6 +101,7 @@ class Session:
         self.machine: Callable[[], MachineReport | None] = lambda: None
         self._described: _Description | None = None
         self.manager_version = ""
+        self.manager_clock: float | None = None
         self.answers_shutdowns = False
         self.on_shutdown_answer: Callable[[bool], None] = lambda _: None
         self._assignments = NOTHING
@@ -209,8 +211,8 @@ class Session:
                     self.on_shutdown_answer(message.shutdown_answer.may_stop)
                 case "status_ack":
                     self._reports.acknowledge(message.status_ack.sequence)
-                case _:
-                    continue  # a heartbeat acknowledgement; only its arrival matters
+                case "heartbeat_ack" if message.heartbeat_ack.time:
+                    self.manager_clock = message.heartbeat_ack.time - monotonic()
 
     async def _apply_received(self) -> None:
         """Apply received assignments; when the stream ends, apply the rest and raise."""

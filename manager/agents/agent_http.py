@@ -17,11 +17,14 @@ def agent_client(agents: AgentConnector, node: NodeID) -> Client:
     """Return a client for a node's agent. Its requests are marked as coming from a manager."""
     server, connect = f"node {node}", partial(agents.connect, node)
     if isinstance(agents, AgentConnections):
-        return KeepingClient(server, connect, _headers, agents.kept, agents.route_to(node))
-    return Client(server, connect, _headers)
+        return KeepingClient(
+            server, connect, manager_headers, agents.kept, agents.route_to(node)
+        )
+    return Client(server, connect, manager_headers)
 
 
-def _headers() -> list[Header]:
+def manager_headers() -> list[Header]:
+    """Return the headers that mark a request as a manager's."""
     return [(HOP, "manager"), *caller_headers()]
 
 

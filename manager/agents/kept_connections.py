@@ -22,7 +22,8 @@ _ACKNOWLEDGE_MILLISECONDS = 1000
 class KeptConnections:
     """The idle connections of one manager, by what they lead to. Unused ones are closed."""
 
-    def __init__(self) -> None:
+    def __init__(self, seconds: float = IDLE_SECONDS) -> None:
+        self._seconds = seconds
         self._idle: dict[IdleConnection, tuple[Hashable, asyncio.TimerHandle]] = {}
 
     def take(self, key: Hashable) -> Streams | None:
@@ -38,8 +39,8 @@ class KeptConnections:
     def keep(self, key: Hashable, streams: Streams) -> None:
         if len(self._idle) >= MAX_KEPT:
             self._close(next(iter(self._idle)))
-        connection = IdleConnection(streams)
-        timer = asyncio.get_running_loop().call_later(IDLE_SECONDS, self._close, connection)
+        connection = IdleConnection(streams, self._seconds)
+        timer = asyncio.get_running_loop().call_later(self._seconds, self._close, connection)
         self._idle[connection] = key, timer
 
     def _close(self, connection: IdleConnection) -> None:

@@ -9,6 +9,7 @@ from manager.dispatcher.sessions import AgentSession
 from proto import dispatcher_pb2, types_pb2
 from proto.convert import from_message, to_message
 from shoal import __version__
+from shoal.common.clock import Clock
 from shoal.model.assignment import (
     Difference,
     IngressPort,
@@ -37,13 +38,14 @@ def welcome(session: AgentSession) -> dispatcher_pb2.ManagerMessage:
     )
 
 
-def acknowledgement(sequence: int) -> dispatcher_pb2.ManagerMessage:
+def acknowledgement(sequence: int, clock: Clock) -> dispatcher_pb2.ManagerMessage:
     """Return the acknowledgement of a status update or heartbeat (sequence 0)."""
     if sequence:
         return dispatcher_pb2.ManagerMessage(
             status_ack=dispatcher_pb2.StatusAck(sequence=sequence)
         )
-    return dispatcher_pb2.ManagerMessage(heartbeat_ack=dispatcher_pb2.HeartbeatAck())
+    beat = dispatcher_pb2.HeartbeatAck(time=clock.now().timestamp())
+    return dispatcher_pb2.ManagerMessage(heartbeat_ack=beat)
 
 
 def volumes_in(

@@ -226,7 +226,7 @@ class Dispatcher(DispatcherServicer):
         An agent ends its session if two heartbeats stay unanswered.
         """
         while True:
-            await write(acknowledgement(await session.acknowledged.get()))
+            await write(acknowledgement(await session.acknowledged.get(), self._sessions.clock))
             self._draining.wake()
 
     async def _read_messages(self, session: AgentSession, requests: Requests) -> None:

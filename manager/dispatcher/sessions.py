@@ -175,7 +175,7 @@ class Sessions:
         self._barrier = barrier
         self._manager_lease = manager_lease
         self._manager = manager
-        self._clock = clock
+        self.clock = clock
         self._ids = ids
         self._admission = Admission(kv, memory, clock)
         self._open: dict[NodeID, AgentSession] = {}
@@ -262,7 +262,7 @@ class Sessions:
         self, node: NodeID, identity: str, report_writes: Sequence[Put], lease: int
     ) -> AgentSession:
         """Write the session's key and the node's report, and open the session."""
-        record = NodeSession(manager=self._manager, session=identity, since=self._clock.now())
+        record = NodeSession(manager=self._manager, session=identity, since=self.clock.now())
         stored_key = StoredKey(session_key(node).encode(), encode(record), lease, 0.0)
         try:
             revision = await self._write(node, report_writes, stored_key)

@@ -5,23 +5,15 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from enum import Enum, auto
 from functools import partial
-from urllib.parse import urlsplit
 
 import msgspec
 import structlog
 from msgspec import Struct, field
 
-from manager.agents.connections import connect_to_agent
 from manager.membership.integrity.digests import HashedKV, current_revision, digest_at
 from manager.store.kv import Member
 from shoal.common.clock import monotonic
-from shoal.common.engine_http.callers import caller_headers
-from shoal.common.engine_http.client import Client
-from shoal.common.engine_http.client_request import Request, build_target
-from shoal.common.engine_http.hop import HOP
-from shoal.common.host.config import HostConfig
-from shoal.common.pki.identity import CurrentIdentity
-from shoal.common.pki.tls import client_context
+from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.quorum import StoreDigest
 from shoal.model.api.shoal_routes import HOST_STORE_DIGEST
 from shoal.model.errors import ClusterError, Unavailable
@@ -154,17 +146,3 @@ class Copies:
                     _log.debug("no digest from a manager", node=member.name, reason=repr(error))
                     return None
             await asyncio.sleep(_RETRY_SECONDS)
-
-
-async def ask_through_agent(
-    config: HostConfig, identity: CurrentIdentity, member: Member, target: str
-) -> StoreDigest:
-    """The `AskPeer` of a real host. It takes the address from etcd, not from a stored node."""
-    host = urlsplit(member.peer_urls[0]).hostname or ""
-    address, node = (config.direct(host), config.agent_port), NodeID(member.name)
-    client = Client(
-        f"node {node}",
-        partial(connect_to_agent, node, node, address, client_context(identity.get())),
-        lambda: [(HOP, "manager"), *caller_headers()],
-    )
-    return msgspec.convert(await client.fetch_json(Request("GET", target)), StoreDigest)

@@ -13,11 +13,11 @@ IDLE_SECONDS = 15.0  # the connection may lead through a NAT, which forgets it
 class IdleConnection(asyncio.Protocol):
     """Watches a connection between requests; closes it if the server sends data or closes."""
 
-    def __init__(self, streams: Streams) -> None:
+    def __init__(self, streams: Streams, seconds: float = IDLE_SECONDS) -> None:
         self._streams = streams
         self._transport = streams[1].transport
         self._protocol = self._transport.get_protocol()
-        self._expires = monotonic() + IDLE_SECONDS
+        self._expires = monotonic() + seconds
         self._transport.set_protocol(self)
 
     def resume(self) -> Streams | None:

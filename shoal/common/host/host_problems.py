@@ -6,6 +6,7 @@ and a full or read-only disk does not affect them.
 """
 
 import hashlib
+import os
 import threading
 from collections.abc import Iterable
 from pathlib import Path
@@ -67,7 +68,12 @@ class HostProblems:
 
     def all(self) -> tuple[HostProblem, ...]:
         """Return the problems, ordered by ID."""
-        found = filter(None, map(_read, self._directory.glob("*.json")))
+        try:
+            names = os.listdir(self._directory)  # much cheaper than `glob`, and called often
+        except (FileNotFoundError, NotADirectoryError, PermissionError):
+            return ()
+        files = (self._directory / name for name in names if name.endswith(".json"))
+        found = filter(None, map(_read, files))
         return tuple(sorted(found, key=lambda problem: problem.id))
 
     def _file(self, problem_id: str) -> Path:
