@@ -24,7 +24,9 @@ def fuse_without_server(directory: Path) -> BinaryIO:
 def rclone_mount(remote: Path, point: Path) -> Iterator[subprocess.Popen]:
     """Serve the directory `remote` at `point` as a share; yield the server."""
     command = [tool("rclone", "s3"), "mount", "--config=/dev/null", "--quiet", "--allow-other"]
-    command += ["--allow-non-empty", "--attr-timeout=0", "--dir-cache-time=0"]
+    # Keep rclone's directory cache: with a time of 0 its cleanup spins and holds the locks,
+    # and with a short one, a file that was just renamed cannot be read.
+    command += ["--allow-non-empty", "--attr-timeout=0"]
     with subprocess.Popen([*command, str(remote), str(point)]) as server:
         try:
             while not is_mounted(point):

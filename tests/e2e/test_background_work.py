@@ -181,6 +181,7 @@ def test_stalled_share_is_a_problem_and_delays_only_its_users(
 
     with stallable_share(tmp_path) as share, ThreadPoolExecutor(7) as pool:
         run("backup", "schedule", "0 3 * * *", f"--to={share.path}/backups", "--volumes")
+        run("app", "backup", "shop")
         node.docker("m1", "run", "-d", "--name=user", f"-v{share.path}:/nas", *SLEEP)
         share.stall()
         lists = [pool.submit(run, "app", "backups", "shop", status=1) for _ in range(7)]
