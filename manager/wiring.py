@@ -164,7 +164,7 @@ class ManagerParts:
         self.commit = Commit(kv, memory, ids)
         self.operations = Operations(node, kv, memory, barrier, sealer, clock, env.random)
         self.authorities = Authorities(memory, sealer)
-        self.members = EtcdMembership(kv)
+        self.members = EtcdMembership(kv, lambda: self._leadership.election.expect_voter())
         self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
         self.image_hosts = ImageHosts(memory, env.agents, env.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)

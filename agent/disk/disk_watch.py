@@ -16,7 +16,7 @@ from shlex import quote
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.clock import monotonic
 from shoal.common.host.host_problems import HostProblems
-from shoal.model.api.host_problems import DISK_FULL, OF_DISK, HostProblem, Remedy
+from shoal.model.api.host_problems import DISK_FULL, DISK_STALLED, OF_DISK, HostProblem, Remedy
 from shoal.model.api.problems import ProblemKind, Severity
 
 _LOOK_SECONDS = 5.0
@@ -82,7 +82,7 @@ class DiskWatch:
 
 def _stalled(directory: Path) -> HostProblem:
     return HostProblem(
-        id=f"{OF_DISK}stalled{directory}",
+        id=f"{DISK_STALLED}{directory}",
         kind=ProblemKind.DISK_FILLING,
         severity=Severity.ERROR,
         title=f"The disk of {directory} does not respond",

@@ -14,8 +14,11 @@ from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
 from shoal.cli.doctor.ports import with_chosen_ports
+from shoal.cli.doctor.reported_problems import advice_of
 from shoal.common.host.config import DEFAULT_FILE, load_config
+from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.checked_reads import DamagedFile
+from shoal.model.api.host_problems import DISK_STALLED
 from shoal.model.errors import InvalidArgument
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
@@ -54,12 +57,23 @@ def run(arguments: argparse.Namespace) -> int:
     json_output, quiet = flags.pop("json"), flags.pop("quiet")
     flags["address"] = flags["address"] or "127.0.0.1"  # works without a route too
     host = CheckedHost(config=with_chosen_ports(load_config(flags.pop("config"), flags)))
-    found = [(check.subject, finding) for check in CHECKS for finding in run_check(check, host)]
+    found = _stalled_disks(host) or [
+        (check.subject, finding) for check in CHECKS for finding in run_check(check, host)
+    ]
     has_problem = any(finding.level is Level.PROBLEM for _, finding in found)
     sys.stdout.write(as_json(found) if json_output else as_text(found, quiet=quiet))
     if not json_output and (hint := laptop_hint(Path(host.config.state), os.environ)):
         sys.stdout.write(f"{hint}\n")
     return int(has_problem)
+
+
+def _stalled_disks(host: CheckedHost) -> list[tuple[str, Finding]]:
+    """Return the disks that the agent has found blocked. The checks would hang on them."""
+    return [
+        ("disk", problem(f"{found.title}, so no check has run", advice_of(found.remedies)))
+        for found in HostProblems(host.config.run).all()
+        if found.id.startswith(DISK_STALLED)
+    ]
 
 
 def laptop_hint(state: Path, environment: Mapping[str, str]) -> str:

@@ -10,6 +10,8 @@ OF_DISK = "disk/"
 """Begins the ID of the problem that a disk refuses writes."""
 DISK_FULL = f"{OF_DISK}full"
 """With a directory, the ID of the problem that its disk has no room."""
+DISK_STALLED = f"{OF_DISK}stalled"
+"""With a directory, the ID of the problem that writes to its disk block."""
 
 
 class Remedy(SwarmJSON, frozen=True, kw_only=True):

@@ -3,12 +3,14 @@
 import errno
 import os
 import threading
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
 
 from agent.disk import disk_watch
 from agent.disk.disk_watch import DiskWatch
+from shoal.cli.doctor import command as doctor
 from shoal.common.host.host_problems import HostProblems
 
 
@@ -31,8 +33,9 @@ def test_refused_write_is_named_until_it_works(tmp_path: Path, monkeypatch, numb
     assert (problems.all(), list(disk.iterdir())) == ((), [])
 
 
-def test_blocked_write_is_named_until_it_returns(tmp_path: Path, monkeypatch):
-    problems, is_reported, titles = HostProblems(tmp_path / "run"), threading.Event(), []
+def test_blocked_write_is_named_until_it_returns(tmp_path: Path, monkeypatch, capsys):
+    run = str(tmp_path / "run")
+    problems, is_reported, titles = HostProblems(run), threading.Event(), []
 
     def report(problem) -> None:
         HostProblems.report(problems, problem)
@@ -41,10 +44,12 @@ def test_blocked_write_is_named_until_it_returns(tmp_path: Path, monkeypatch):
     def block(_: int) -> None:
         is_reported.wait(5)
         titles.extend(problem.title for problem in problems.all())
+        assert doctor.run(Namespace(json=False, quiet=True, config=None, address="", run=run))
 
     monkeypatch.setattr(problems, "report", report)
     monkeypatch.setattr(os, "fdatasync", block)
     monkeypatch.setattr(disk_watch, "_STALL_SECONDS", 0.01, raising=False)
     assert DiskWatch(tmp_path, [], problems).check()
     assert titles == [f"The disk of {tmp_path} does not respond"]
+    assert "does not respond, so no check has run" in capsys.readouterr().out
     assert problems.all() == ()
