@@ -9,6 +9,7 @@ from shoal.common.clock import Clock, monotonic
 from shoal.common.cluster.certificate_renewal import is_valid_at
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.libc import is_clock_synchronized
+from shoal.common.pki.certificates import load_chain
 from shoal.common.pki.identity import Identity
 from shoal.model.api.host_problems import HostProblem
 from shoal.model.wrong_clocks import BEHIND, JUMPED, before_cluster_problem, jump_problem
@@ -45,8 +46,7 @@ class OwnClock:
 
     async def check(self, certificates: OwnCertificates) -> float:
         """Controller: check the clock against the cluster's creation and the certificate."""
-        now, cluster = self._clock.now(), self._view.cluster()
-        behind = before_cluster_problem(now, cluster.created_at) if cluster else None
+        behind = self._before_cluster(now := self._clock.now())
         jumped = None if behind else self._jump(now)
         for problem_id, problem in ((BEHIND, behind), (JUMPED, jumped)):
             if problem is None:
@@ -56,6 +56,14 @@ class OwnClock:
                 self._reports.note(self._me, problem, CHECK_SECONDS, self._reports.challenge())
         await certificates.renew_node_if_invalid()
         return CHECK_SECONDS
+
+    def _before_cluster(self, now: datetime) -> HostProblem | None:
+        """If NTP confirms the clock, the creation's date matters only while the root has it."""
+        cluster = self._view.cluster()
+        if not cluster or not (problem := before_cluster_problem(now, cluster.created_at)):
+            return None
+        root = load_chain(cluster.root_ca.encode())[0]
+        return None if root.not_valid_before_utc <= now and is_clock_synchronized() else problem
 
     def _jump(self, now: datetime) -> HostProblem | None:
         """Compare with the expected time, or accept the clock if there is a reason to."""

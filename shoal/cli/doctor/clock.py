@@ -84,7 +84,7 @@ def _root_of_the_future(begins: datetime) -> Finding:
         " all nodes to an hour after that time (`timedatectl set-ntp false; date -s TIME`), run"
         " `docker swarm ca --rotate` on a manager, and set them back (`timedatectl set-ntp"
         " true`). The join tokens change, and a scheduled backup in between may delete older"
-        " backups as expired",
+        " backups as expired. No further manager can join before that time",
     )
 
 

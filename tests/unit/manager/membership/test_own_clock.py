@@ -26,6 +26,7 @@ class Host:
     def __init__(self, run: Path, days: int = 0, managers: int = 1) -> None:
         trust, view = Trust(), Mock()
         view.cluster().created_at = trust.now - 1000 * DAY
+        view.cluster().root_ca = trust.authority.roots_pem.decode()
         view.manager_nodes.return_value = range(managers)
         self.now, self.clock = trust.now, FixedClock(trust.now + days * DAY)
         self.problems, identity = HostProblems(run), trust.identity(lifetime=90 * DAY)
@@ -69,6 +70,17 @@ async def test_jump_is_accepted_with_ntp_other_managers_or_after_a_day(
     assert await host.titles(-5)
     is_synchronized.return_value = True
     assert await host.titles(-5) == []
+
+
+async def test_date_before_the_creation_is_named_until_ntp_confirms_it(
+    tmp_path: Path, is_synchronized: Mock
+) -> None:
+    host = Host(tmp_path, -1200)
+    assert await host.titles(-1200) == [
+        "The clock is 200 days behind the creation of the cluster"
+    ]
+    is_synchronized.return_value = True
+    assert await host.titles(-1200) == []
 
 
 def test_doctor_names_a_root_of_the_future(tmp_path: Path, monkeypatch) -> None:
