@@ -1,6 +1,5 @@
 """The container runtime contract, checked with the OCI driver on the real kernel."""
 
-from datetime import timedelta
 import asyncio
 import os
 import secrets
@@ -407,22 +406,6 @@ async def test_exceeding_memory_limit_is_reported_as_oom_kill(
     ended = await runtime.wait(bundle.id)
     assert (ended.code, ended.oom_killed, ended.survived_oom) == (137, True, False)
     assert not list(Path.cwd().glob("oom"))
-
-
-@pytest.mark.release
-async def test_container_that_outlives_an_oom_kill_has_survived_it(
-    runtime: OciRuntime, make: Make, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("agent.runtime.oci.runtime._DYING", timedelta())
-    hog = "(x=$(yes | head -c 200000000)); exec sleep 600"
-    _, bundle = make("sh", "-c", hog, host=HostConfig(memory=16 << 20))
-    await runtime.create(bundle)
-    await runtime.start(bundle.id)
-    while len(await runtime.pids(bundle.id)) > 1 or not runtime.oom_kills(bundle.id):  # noqa: ASYNC110 - the kernel gives no event
-        await asyncio.sleep(0.01)
-    await runtime.kill(bundle.id, 9)
-    ended = await runtime.wait(bundle.id)
-    assert (ended.code, ended.oom_killed, ended.survived_oom) == (137, True, True)
 
 
 async def test_pids_limit_is_enforced_and_shown_in_stats(

@@ -1,6 +1,5 @@
 """Each kind of file in the image store is damaged in each way, and costs only its own image."""
 
-from agent.runtime.oci import rootfs
 import os
 import shutil
 from datetime import UTC, datetime
@@ -13,6 +12,7 @@ from agent.image_cleanup.garbage_collection import removable_images
 from agent.images.blobs import LostBlob
 from agent.images.sharing import whole_digest
 from agent.images.trust.signatures import Evidence
+from agent.runtime.oci import rootfs
 from shoal.common.linux import libc
 from shoal.model.errors import Internal, NotFound
 from tests.file_damage import ALL_DAMAGES
