@@ -29,7 +29,6 @@ from shoal.model.container import (
     NetworkingConfig,
 )
 from shoal.model.container_record import BaseRecord, current_line
-from shoal.model.formats import signals
 from shoal.model.plugins import is_volume_plugin
 
 Status = Literal["created", "running", "paused", "restarting", "removing", "exited", "dead"]
@@ -180,10 +179,8 @@ class Record(BaseRecord, frozen=True, kw_only=True):
 
     @property
     def ran_out_of_memory(self) -> bool:
-        """Whether an OOM kill ended the last run. `oom_killed` also counts one it outlived."""
-        state = self.state
-        was_killed = state.exit_code == 128 + signals.KILL and not self.stopped_by_hand
-        return was_killed and state.oom_killed and not state.survived_oom
+        """Whether the last run ended soon after an OOM kill, also one of a child process."""
+        return self.state.oom_killed and not (self.state.survived_oom or self.stopped_by_hand)
 
     @property
     def plugin_mounts(self) -> tuple[MountPoint, ...]:

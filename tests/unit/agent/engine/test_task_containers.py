@@ -224,7 +224,8 @@ async def test_failed_restart_fails_the_task(bench: Bench) -> None:
     ("code", "facts", "cause"),
     [
         pytest.param(137, {}, ": out of memory", id="killed by the kernel"),
-        pytest.param(3, {}, "", id="exited by itself"),
+        pytest.param(1, {}, ": out of memory", id="exited after the kill of its worker"),
+        pytest.param(3, {"survived_oom": True}, "", id="exited much later"),
         pytest.param(137, {"survived_oom": True}, "", id="killed much later"),
         pytest.param(137, None, "", id="killed by a user"),
     ],
