@@ -42,12 +42,12 @@ def _failover(rounds: int, python: str) -> dict[str, Any]:
             cluster.lose_worker(victim, ("link", "down"), ("link", "up")) for victim in victims
         ]
         leaders = [cluster.lose_leader(1, ("kill",), ("start",)) for _ in range(rounds)]
+        moved = [cluster.lose_leaders_tasks(("kill",), ("start",)) for _ in range(rounds)]
         # With one replica per host, the one that a new leader assigns to the lost host comes
-        # late.
+        # late. This case is last: leaders that return at once make the next takeovers slower.
         alone = [
             cluster.lose_leader(5, ("link", "down"), ("link", "up")) for _ in range(rounds)
         ]
-        moved = [cluster.lose_leaders_tasks(("kill",), ("start",)) for _ in range(rounds)]
     return {
         "worker_killed": summary(lost),
         "worker_cut_off": summary(cut),
