@@ -14,11 +14,10 @@ from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
 from shoal.cli.doctor.ports import with_chosen_ports
-from shoal.cli.doctor.reported_problems import advice_of
 from shoal.common.host.config import DEFAULT_FILE, load_config
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.checked_reads import DamagedFile
-from shoal.model.api.host_problems import DISK_STALLED
+from shoal.model.api.host_problems import DISK_STALLED, advice_of
 from shoal.model.errors import InvalidArgument
 
 _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
