@@ -88,6 +88,7 @@ from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.kept_sockets import socket_group
 from shoal.common.host.new_host import record_new_host
+from shoal.common.host.state_layout import keep_directories
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.host.supervisor_messages import (
     MACHINE_SHUTDOWN_SIGNAL,
@@ -128,6 +129,7 @@ def _configured(host: HostConfig) -> AgentConfig:
     subnet = default_bridge.load_or_choose(
         config.state, config.link_prefix, fresh=fresh, run=config.run
     )
+    keep_directories(config.state, DamagedFiles(config.state, config.run))
     return msgspec.structs.replace(config, local_subnet=subnet)
 
 

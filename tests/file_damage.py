@@ -37,11 +37,33 @@ def directory(file: Path) -> None:
     file.mkdir()
 
 
+def missing(file: Path) -> None:
+    """A file system check has moved the file to lost+found."""
+    file.unlink()
+
+
+def dangling(file: Path) -> None:
+    file.unlink()
+    file.symlink_to("nothing/there")
+
+
+def _replaced_by(content: bytes) -> Callable[[Path], None]:
+    return lambda file: file.write_bytes(content)
+
+
 DAMAGES: dict[str, Callable[[Path], None]] = {
     damage.__name__: damage for damage in (empty, zeroed, cut, garbage, unreadable)
 }
 """The five ways, by name."""
 ALL_DAMAGES = {**DAMAGES, "directory": directory}
+RECORD_DAMAGES = {
+    **ALL_DAMAGES,
+    "dangling": dangling,
+    "null": _replaced_by(b"null"),
+    "list": _replaced_by(b"[]"),
+    "object": _replaced_by(b"{}"),
+}
+"""Also valid JSON of the wrong shape."""
 
 
 def put_back(file: Path, content: bytes, mode: int = 0o600) -> None:

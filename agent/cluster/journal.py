@@ -3,9 +3,13 @@
 It holds the assigned tasks and their last statuses, the highest stamp applied, mesh, published
 ports and managers; never secrets, configs or registry credentials. After a restart the agent
 resumes these tasks as if they had just been assigned. Only `agent.cluster.worker` writes it.
+
+Its spare has only the fence: the stamp's incarnation and epoch, which seldom change.
 """
 
+import os
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -14,7 +18,7 @@ from msgspec.structs import replace
 
 from agent.disk.state_files import StateFiles
 from agent.disk.state_files import replace as replace_file
-from shoal.common.linux.checked_reads import DamagedFile, delete_damaged
+from shoal.common.linux.checked_reads import DamagedFile, delete_damaged, read_json, spare_of
 from shoal.model import state_records
 from shoal.model.api.host_problems import Remedy
 from shoal.model.assignment import Assignments, Stamp
@@ -57,20 +61,40 @@ class Journal:
         self._path = directory / state_records.JOURNAL
         self._files = files or StateFiles(directory / "unwritten")
         self._may_be_reported = True
+        self._fence: Stamp | None = None
 
     def load(self) -> Entry:
-        """Return the journal; an empty one if there is no file or it is damaged.
+        """Return the journal; only its fence if it is lost or damaged.
 
         A damaged file is set aside: the managers send everything again, and the engine finds
         the containers by their labels.
         """
+        with suppress(FileNotFoundError, DamagedFile):
+            self._fence = read_json(spare_of(self._path), Stamp)
         try:
-            return self._files.read_checked(self._path, _decode)
+            content = self._files.read_checked(self._path, _decode)
         except FileNotFoundError:
-            return Entry()
-        except DamagedFile as damage:
+            if self._fence is None:
+                return Entry()
+            damage = DamagedFile(self._path, "it is missing")
+        except DamagedFile as error:
+            damage = error
+        else:
+            self._keep_fence(content.stamp)
+            return content
+        if os.path.lexists(self._path) or not self._files.damaged.is_set_aside(self._path):
             self._files.damaged.set_aside(damage, _EFFECT, (_RECONNECT,))
-            return Entry()
+        return Entry(stamp=self._fence or NO_STAMP)
+
+    def _keep_fence(self, stamp: Stamp) -> None:
+        fence, spare = replace(stamp, revision=0), spare_of(self._path)
+        if fence == self._fence:
+            return
+        with suppress(OSError):  # the next save tries again, and the journal has the stamp
+            if spare.is_dir():
+                delete_damaged(spare)
+            replace_file(spare, msgspec.json.encode(fence))
+            self._fence = fence
 
     def save(self, content: Entry) -> None:
         """Write the journal. On a full disk, `StateFiles` holds it until there is room."""
@@ -79,12 +103,16 @@ class Journal:
             self._files.keep(self._path, msgspec.json.encode(content), replace_file)
         except OSError as error:
             raise Internal(f"cannot write {self._path}: {error.strerror}") from error
+        self._keep_fence(content.stamp)
         if self._may_be_reported and content.stamp.revision:
             self._may_be_reported = False
             self._files.damaged.repaired(self._path)
 
     def remove(self) -> None:
         """Delete the journal when leaving the cluster. Idempotent."""
+        if os.path.lexists(spare_of(self._path)):
+            delete_damaged(spare_of(self._path))
+        self._fence = None
         if self._path.is_dir():
             delete_damaged(self._path)
         self._files.remove(self._path)

@@ -92,6 +92,7 @@ def _delete(container: Container) -> None:
     rootfs.unmount(container.directory / ROOT)
     images_and_subpaths.unmount(container.directory)
     monitor_files.remove(container.directory)
+    remove_tree_if_possible(container.directory / ROOT)  # files without a record count as lost
     remove_tree_if_possible(container.directory)
     remove_tree_if_possible(container.bundle)
 
@@ -101,6 +102,8 @@ def delete_leftovers(directory: Path) -> None:
     with contextlib.suppress(OSError):
         rootfs.unmount(directory / ROOT)
         images_and_subpaths.unmount(directory)
+    monitor_files.remove(directory)
+    remove_tree_if_possible(directory / ROOT)
     remove_tree_if_possible(directory)
 
 

@@ -4,20 +4,25 @@ Blocking. A container without any usable record is listed as dead until a user r
 """
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
 import structlog
 
-from agent.engine import records
+from agent.engine import monitor_files, records
+from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container, Directories
 from agent.engine.records import Record, State
+from agent.volumes.local_driver import Volumes
+from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.linux.checked_reads import DamagedFile, read_checked, spare_of
 from shoal.common.linux.synced_files import replace_file
 from shoal.model.api.host_problems import Remedy
 from shoal.model.api.problems import Severity
 from shoal.model.container import ContainerConfig, HostConfig
+from shoal.model.state_records import ANY_ID, JOURNAL
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 _log = structlog.get_logger(__name__)
 
@@ -26,19 +31,40 @@ _RESTORED = "Shoal has restored the container from a spare copy. Check the disk 
 
 def load_containers(directories: Directories) -> Iterator[tuple[Path, Container | None]]:
     """Yield each directory and its container; None if a creation or removal was cut short."""
-    for directory in sorted(directories.containers.iterdir()):
-        if not directory.is_dir():
-            continue
+    complete = monitor_files.container_ids(directories.containers)
+    for name in sorted(
+        complete.union(path.name for path in directories.containers.glob(ANY_ID))
+    ):
+        directory = directories.containers / name
         try:
             record = _load(directory, directories)
+            if record is None and (name in complete or (directory / ROOT).exists()):
+                raise directories.files.damaged.mark_lost(directory / records.FILE_NAME)
         except DamagedFile as damage:
-            yield directory, _stand_in(damage, directories)
+            if directory.is_dir():  # else the disk is full or read-only
+                yield directory, _stand_in(damage, directories)
         else:
             is_over = record is None or record.state.status == "removing"
             yield (
                 directory,
                 None if record is None or is_over else directories.container(record),
             )
+
+
+def keep_lost_volumes(
+    containers: Iterable[Container], volumes: Volumes, damaged: DamagedFiles
+) -> None:
+    """Find the volumes that are gone, although none can be removed while a container has it."""
+    lacks_claims = damaged.is_reported(volumes.directory.with_name(JOURNAL))
+    for container in containers:
+        for mount in container.record.mounts:
+            is_plain = mount.source == str(volumes.directory / mount.name / FILES_DIRECTORY)
+            # An old task may have used a volume that was then replicated, and has moved away.
+            is_needed = (
+                not container.record.owner or lacks_claims or volumes.services_of(mount.name)
+            )
+            if mount.type == "volume" and is_plain and is_needed:
+                volumes.expect(mount.name)
 
 
 def _load(directory: Path, directories: Directories) -> Record | None:
@@ -48,7 +74,9 @@ def _load(directory: Path, directories: Directories) -> Record | None:
     except FileNotFoundError:
         if (spare := _spare(directory)) is None:
             return None
-        _put_back(file, spare[0])  # after a removal that was cut short, it says "removing"
+        if spare[1].state.status != "removing":
+            files.damaged.set_aside(DamagedFile(file, "it is missing"), _RESTORED)
+            _put_back(file, spare[0])
         return spare[1]
     except DamagedFile as damage:
         if (spare := _spare(directory)) is None:
@@ -92,9 +120,9 @@ def _stand_in(damage: DamagedFile, directories: Directories) -> Container:
     directory = damage.path.parent
     name = f"damaged-{directory.name[:12]}"
     effect = (
-        f"The container is stopped, and listed as {name}. Its log is in {directory}, and the"
-        f" files that it has written are in {directory}/fs/upper. A service replaces it by"
-        " itself. No volume is pruned on this node until you remove it."
+        f"The container is stopped, and listed as {name}. What is left of its log is in"
+        f" {directory}, and of the files that it has written in {directory}/fs/upper. A service"
+        " replaces it by itself. No volume is pruned on this node until you remove it."
     )
     remove = Remedy(
         label="Remove the container. That deletes those files and its log, but no volume",

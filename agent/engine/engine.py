@@ -38,7 +38,7 @@ from agent.engine.container_queries import ContainerQueries
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.container_update import ContainerUpdate
-from agent.engine.damaged_records import load_containers
+from agent.engine.damaged_records import keep_lost_volumes, load_containers
 from agent.engine.events import EventBus
 from agent.engine.execs import Execs
 from agent.engine.files.copy import ContainerFiles
@@ -248,6 +248,9 @@ class Engine:
                 await asyncio.to_thread(container_remove.delete_leftovers, container_directory)
                 continue
             self._restore(loaded)
+        await asyncio.to_thread(
+            keep_lost_volumes, self.registry, self.volumes, self.damaged_files
+        )
         await asyncio.to_thread(
             container_remove.delete_orphan_bundles, self._settings.bundles, self.registry
         )

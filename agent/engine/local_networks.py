@@ -38,6 +38,7 @@ from shoal.model.errors import (
     PermissionDenied,
 )
 from shoal.model.spec.network import NetworkSpec, mtu_of, with_ipv6_option
+from shoal.model.state_records import ANY_ID
 from shoal.model.subnet_conflicts import RouteConflicts
 from shoal.model.validate.local_network import (
     BRIDGE_NAME,
@@ -370,7 +371,7 @@ def _load(directory: Path, damaged: DamagedFiles) -> list[UserNetwork]:
     for new_file in directory.rglob("*.new"):
         with contextlib.suppress(OSError):
             new_file.unlink()
-    for file in sorted(directory.rglob("*.json")):
+    for file in sorted(directory.rglob(f"{ANY_ID}.json")):
         try:
             found.append(read_json(file, UserNetwork))
             damaged.intact(file)

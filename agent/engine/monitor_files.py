@@ -2,7 +2,8 @@
 
 Monitors look below the root directory that `docker info` shows, where dockerd has
 `image/overlay2/layerdb/mounts/CONTAINER/mount-id` and `overlay2/MOUNT-ID/diff`. They ignore a
-container without these. Shoal itself never reads them. All functions block.
+container without these. They exist only while a container has its record, so they also show
+that a record is lost. All functions block.
 """
 
 import shutil
@@ -11,6 +12,7 @@ from pathlib import Path
 
 from agent.engine.bundle_preparation import ROOT
 from agent.runtime.oci.rootfs import UPPER
+from shoal.model.state_records import ANY_ID
 
 _MOUNTS = Path("image/overlay2/layerdb/mounts")
 _LAYERS = Path("overlay2")
@@ -32,6 +34,11 @@ def remove(directory: Path) -> None:
     """Remove a container's monitoring files."""
     for parent in (_MOUNTS, _LAYERS):
         shutil.rmtree(directory.parent.parent / parent / directory.name, ignore_errors=True)
+
+
+def container_ids(containers: Path) -> set[str]:
+    """Return the names of the containers that have monitoring files."""
+    return {path.name for path in (containers.parent / _LAYERS).glob(ANY_ID)}
 
 
 def restore(containers: Path, known: Collection[str]) -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from agent.disk.tree_removal import remove_tree
+from agent.disk.tree_removal import remove_path, remove_tree
 from agent.logs.archive_layout import ArchivedLog, archived_logs, hours, logs_of_hour
 from agent.logs.files import CUT, LOG, OpenLog, rotated_files
 from shoal.common.clock import Clock
@@ -84,7 +84,7 @@ class LogArchive:
                     self._oldest = log.kept_at
                     if not self._must_go(log.kept_at):
                         return
-                    remove_tree(log.path(self.directory))
+                    remove_path(log.path(self.directory))
                     self._count(log, -1)
                 remove_tree(hour)
             # also correct if logs were deleted externally

@@ -6,6 +6,7 @@ field, as in BGZF). `zcat` reads them like any other file. Called by `files` and
 blocking.
 """
 
+import contextlib
 import os
 import struct
 import zlib
@@ -14,8 +15,9 @@ from collections.abc import Iterator
 from typing import BinaryIO
 
 import msgspec
+import structlog
 
-from shoal.model.errors import Internal
+_log = structlog.get_logger(__name__)
 
 _MEMBER = 1 << 20
 _RAW = -zlib.MAX_WBITS
@@ -27,11 +29,12 @@ _HEADER = len(_FIXED) + _EXTRA.size
 
 
 class _Member(msgspec.Struct, frozen=True):
-    """A gzip member: position and size in the file, and where its text starts."""
+    """A gzip member: position and size in the file, and start and length of its text."""
 
     offset: int
     size: int
     start: int
+    length: int
 
 
 class CompressedFile:
@@ -46,9 +49,11 @@ class CompressedFile:
         offset = 0
         while header := os.pread(file.fileno(), _HEADER, offset):
             if len(header) < _HEADER or header[len(_FIXED) + 2 :][:2] != _SUBFIELD:
-                raise Internal(f"{file.name} is not a log compressed by Shoal")
+                self._warn()
+                break
             _, _, _, self.inode, compressed, plain = _EXTRA.unpack_from(header, len(_FIXED))
-            self._members.append(_Member(offset + _HEADER, compressed, self.size))
+            compressed, plain = min(compressed, 2 * _MEMBER), min(plain, _MEMBER)
+            self._members.append(_Member(offset + _HEADER, compressed, self.size, plain))
             self.size += plain
             offset += _HEADER + compressed + _TRAILER.size
 
@@ -66,8 +71,19 @@ class CompressedFile:
         if self._last_read[0] != number:
             member = self._members[number]
             compressed = os.pread(self._file.fileno(), member.size, member.offset)
-            self._last_read = (number, zlib.decompress(compressed, _RAW))
+            plain = b""
+            with contextlib.suppress(zlib.error):
+                plain = zlib.decompressobj(_RAW).decompress(compressed, _MEMBER)
+            if len(plain) != member.length:  # readers skip the padding as a damaged record
+                self._warn()
+                lines = plain[: plain.rfind(b"\n", 0, member.length) + 1]
+                padded = (lines or b"\n").ljust(member.length - 1, b"\0") + b"\n"
+                plain = padded[: member.length]
+            self._last_read = (number, plain)
         return self._last_read[1]
+
+    def _warn(self) -> None:
+        _log.warning("damaged part of a log is skipped", path=self._file.name)
 
     def close(self) -> None:
         self._file.close()

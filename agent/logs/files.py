@@ -185,7 +185,7 @@ def _opened_files(paths: Iterable[Path]) -> Iterator[list[File]]:
     files: list[File] = []
     try:
         for path in paths:
-            with contextlib.suppress(FileNotFoundError):
+            with contextlib.suppress(FileNotFoundError, IsADirectoryError):
                 files.append(open_file(path))
         yield files
     finally:

@@ -3,10 +3,13 @@
 They stay in place, so that a restarted agent is just as strict.
 """
 
+import contextlib
 import os
 from datetime import UTC, datetime
 from pathlib import Path
 from shlex import quote
+
+from msgspec.structs import asdict
 
 from agent.volumes.records import Volume, mark_file, read_mark, read_record, record_file
 from shoal.common.host.damaged_files import DamagedFiles
@@ -19,7 +22,7 @@ from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 
 
 class UnreadVolume(Volume, frozen=True, kw_only=True):
-    """A volume whose labels and options are unknown. `closed` is why nothing may use it."""
+    """A volume whose record or directory is lost. `closed` is why nothing may use it."""
 
     closed: str
 
@@ -33,12 +36,35 @@ class VolumeFiles:
 
     def volume(self, name: str) -> Volume | None:
         """Return the plain volume of this name, if its directory has a record."""
+        directory = self._directory / name
         try:
-            volume = read_record(self._directory / name)
+            volume = read_record(directory)
         except DamagedFile as damage:
             return self._unread(name, damage)
+        if volume is None and _has_data(directory):
+            return self.lost(name)
+        if volume is not None and not _has_directory(directory):
+            return self._without_data(volume)
         self.record_is_intact(name)
         return volume
+
+    def lost(self, name: str) -> Volume | None:
+        """Stand in for a volume whose record is missing; None if the disk refuses that."""
+        directory = self._directory / name
+        if os.path.lexists(directory) and not directory.is_dir():
+            damage = DamagedFile(directory, "it is not a directory")
+            self._damaged.set_aside(damage, f"The data of volume {name} is lost.")
+        damage = self._damaged.mark_lost(record_file(directory))
+        return self._unread(name, damage) if directory.is_dir() else None
+
+    def make_directory(self, name: str) -> None:
+        """Give a volume an empty directory for its data, if it has none."""
+        if not _has_directory(self._directory / name):
+            files = self._directory / name / FILES_DIRECTORY
+            if files.exists():
+                damage = DamagedFile(files, "it is not a directory")
+                self._damaged.set_aside(damage, f"The data of volume {name} is lost.")
+            files.mkdir(mode=0o755)
 
     def mark(self, name: str) -> OutdatedVolume | None:
         """Return a volume's mark as an outdated copy. A damaged mark counts."""
@@ -57,16 +83,42 @@ class VolumeFiles:
         return mark
 
     def record_is_intact(self, name: str) -> None:
+        self._damaged.intact(self._directory / name)
         self._damaged.intact(record_file(self._directory / name))
 
     def mark_is_intact(self, name: str) -> None:
         self._damaged.intact(mark_file(self._directory / name))
 
-    def _unread(self, name: str, damage: DamagedFile) -> UnreadVolume:
+    def _without_data(self, volume: Volume) -> Volume:
+        """Keep containers from starting on an empty directory in place of lost data."""
+        name, directory = volume.name, self._directory / volume.name
+        if volume.options:  # it is only a mount point
+            with contextlib.suppress(OSError):  # then mounting reports the error
+                self.make_directory(name)
+            return volume
+        create = f"docker volume create {quote(name)}"
+        lost = f"its directory {directory / FILES_DIRECTORY} is missing"
+        search = Remedy(
+            label="If lost+found has the directory, move it back and restart Shoal",
+            command="sudo shoal restart",
+        )
+        accept = Remedy(
+            label="Or let containers start with an empty volume, and then restore its backup."
+            " Add the volume's --opt flags, if it had any",
+            command=create,
+        )
+        effect = f"The data of volume {name} is lost, so containers that use it do not start."
+        self._damaged.report(DamagedFile(directory, lost), effect, (search, accept))
+        return UnreadVolume(**asdict(volume), closed=f"{lost}. To use it empty, run: {create}")
+
+    def _unread(self, name: str, damage: DamagedFile) -> Volume:
         directory = self._directory / name
         files, create = directory / FILES_DIRECTORY, f"docker volume create {quote(name)}"
-        # The directory of a volume with options is empty, or something is mounted on it.
-        if is_mounted(directory.resolve() / FILES_DIRECTORY) or not _has_files(files):
+        if not _has_directory(directory):
+            created_at = datetime.fromtimestamp(directory.stat().st_mtime, UTC)
+            volume = Volume(name=name, created_at=created_at, mountpoint=str(files))
+            return self._without_data(volume)
+        if not _has_data(directory):
             closed = f"{damage}. Run on this node, with the volume's options: {create}"
             effect = (
                 f"The labels and options of volume {name} are unknown. It may stand for a share"
@@ -88,9 +140,22 @@ class VolumeFiles:
         )
 
 
-def _has_files(directory: Path) -> bool:
+def _has_directory(volume: Path) -> bool:
+    """Does not touch what is mounted there. A link counts, as its disk may be mounted later."""
     try:
-        with os.scandir(directory) as entries:
+        with os.scandir(volume) as entries:
+            found = (entry for entry in entries if entry.name == FILES_DIRECTORY)
+            return any(not entry.is_file(follow_symlinks=False) for entry in found)
+    except OSError:
+        return False
+
+
+def _has_data(volume: Path) -> bool:
+    """The directory of a volume with options is empty, or something is mounted on it."""
+    if is_mounted(volume.resolve() / FILES_DIRECTORY):
+        return False
+    try:
+        with os.scandir(volume / FILES_DIRECTORY) as entries:
             return any(entries)
     except OSError:
         return False

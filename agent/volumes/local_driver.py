@@ -40,7 +40,7 @@ from shoal.common.linux.programs import run_program
 from shoal.common.linux.synced_files import sync_directory
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import AssignedVolumes, OutdatedVolume
-from shoal.model.errors import Conflict, NotFound, Unavailable
+from shoal.model.errors import Conflict, InvalidArgument, NotFound, Unavailable
 from shoal.model.volumes.local_volumes import is_on_local_disk
 from shoal.model.volumes.locations import MAX_REPORTED, VolumeReport
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
@@ -79,8 +79,10 @@ class Volumes:
         remove_tree_if_possible(directory / STAGING)
         self._volumes: dict[str, Volume] = {}
         self.outdated: dict[str, OutdatedVolume] = {}
-        for entry in directory.glob("[!.]*"):
-            self._load(entry.name)
+        for entry in directory.glob("*"):
+            with contextlib.suppress(InvalidArgument):  # such as lost+found
+                check_volume(entry.name, "", {})
+                self._load(entry.name)
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
         self.children = ChildCalls()
@@ -251,6 +253,15 @@ class Volumes:
         else:
             self._volumes.pop(name, None)
 
+    def expect(self, name: str) -> None:
+        """Keep a plain volume that must exist from being created anew in silence."""
+        with self._lock:
+            if name in self._volumes or self._is_expected(name):
+                return
+            if (volume := self._files.lost(name)) is not None:
+                self._volumes[name] = volume
+                self._changes += 1
+
     def _unmounted(self, name: str, placeholder: placeholders.Placeholder) -> ReplicatedVolume:
         return ReplicatedVolume(
             name=name,
@@ -303,9 +314,10 @@ class Volumes:
             name=name,
             created_at=unread.created_at,
             mountpoint=unread.mountpoint,
-            labels=labels,
+            labels=labels or unread.labels,
             options=dict(options),
         )
+        self._files.make_directory(name)
         rewrite_record(self.directory / name, volume)
         self._volumes[name] = volume
         self._changes += 1

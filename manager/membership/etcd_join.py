@@ -174,6 +174,9 @@ async def join_store(
     """
     if not member.has_data and (await member.process()).etcd_argv:
         raise _missing_data(member)
+    if member.has_data and not _has_key(files) and not member_api.has_peers():
+        cause = f"{files.key_path}, the key that decrypts its secrets, is missing"
+        raise StoreDamaged(cause, lacks_key=True)
     if not files.has_tls:
         await member_api.fetch_etcd_certificate()
     if member.has_data and not _has_key(files):

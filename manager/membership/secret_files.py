@@ -57,6 +57,10 @@ class ManagerFiles:
         self._lock = threading.Lock()  # unlock requests may be concurrent
 
     @property
+    def key_path(self) -> Path:
+        return self._plain
+
+    @property
     def tls(self) -> PeerTLS:
         """The paths of etcd's TLS files, which may not exist yet."""
         directory = self._directory

@@ -3,6 +3,9 @@
 Files with a spare copy are in `shoal.common.cluster.vital_files`.
 """
 
+ANY_ID = "[0-9a-f]" * 64
+"""The glob pattern of an object's name. Other entries, such as `lost+found`, are left alone."""
+
 ROLES = "roles.json"
 JOURNAL = "agent.json"
 SHARES = "shares.json"
@@ -19,9 +22,9 @@ JSON_OBJECTS = (
     JOURNAL,
     SHARES,
     PLUGIN_LISTS,
-    f"{NETWORKS}/**/*.json",
-    f"{PLUGINS}/*/{PLUGIN}",
-    f"{PLUGIN_VOLUMES}/*.json",
+    f"{NETWORKS}/**/{ANY_ID}.json",
+    f"{PLUGINS}/{ANY_ID}/{PLUGIN}",
+    f"{PLUGIN_VOLUMES}/{ANY_ID}.json",
     f"{VOLUMES}/*/{VOLUME}",
     f"{VOLUMES}/*/{OUTDATED}",
 )

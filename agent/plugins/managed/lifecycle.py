@@ -34,7 +34,7 @@ from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import AlreadyExists, ClusterError, Conflict, InvalidArgument, NotFound
 from shoal.model.logs.options import DRIVERS
 from shoal.model.plugins import COPIED, REVISION, note, short_name
-from shoal.model.state_records import PLUGIN
+from shoal.model.state_records import ANY_ID, PLUGIN
 
 _log = structlog.get_logger(__name__)
 
@@ -74,9 +74,11 @@ class ManagedPlugins:
     async def adopt(self) -> None:
         """Adopt a previous agent's plugins, restarting exited ones in the background."""
         is_complete = True
-        for directory in list(self._settings.state.glob("*")):
+        for directory in list(self._settings.state.glob(ANY_ID)):
             try:
                 if not await asyncio.to_thread(os.path.lexists, directory / PLUGIN):
+                    if any(directory.glob("propagated-mount/*")):  # the data of its volumes
+                        raise self.host.files.damaged.mark_lost(directory / PLUGIN)
                     await self._processes.erase(directory, self._settings.run / directory.name)
                     continue
                 parse = partial(msgspec.json.decode, type=PluginRecord)
@@ -94,9 +96,9 @@ class ManagedPlugins:
     def _report(self, damage: DamagedFile) -> None:
         directory = damage.path.parent
         again = Remedy(
-            label=f"Install the plugin again. Then delete the file; the next start of Shoal"
-            f" deletes {directory}, with any volume data that the plugin has kept there",
-            command=f"sudo rm -r {quote(str(damage.path))}",
+            label="Install the plugin again. Then delete its old directory, which deletes any"
+            " volume data that the plugin has kept there",
+            command=f"sudo rm -r --one-file-system {quote(str(directory))}",
         )
         effect = f"The plugin {directory.name[:12]} is not available. Its files are kept."
         self.host.files.damaged.report(damage, effect, (again,))

@@ -50,7 +50,7 @@ class Image:
     def reserved(self) -> int:
         """Return the reserved bytes. Only the first call needs the disk, which may fail."""
         if self._reserved is None:
-            exists = self._note.exists() and self.file.exists()
+            exists = os.path.lexists(self._note) and self.file.exists()
             self._reserved = self._read_note() if exists else 0
         return self._reserved
 

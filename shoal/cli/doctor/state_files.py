@@ -9,11 +9,19 @@ import msgspec
 from shoal.cli.doctor.finding import CheckedHost, Finding, problem, warning
 from shoal.common.cluster.vital_files import vital_files
 from shoal.common.host.damaged_files import DamagedFiles
+from shoal.common.host.state_layout import missing_directories, wrong_entries
 from shoal.common.linux.checked_reads import DamagedFile, read_checked, read_json
 from shoal.model.api.host_problems import advice_of
 from shoal.model.api.problems import Severity
 from shoal.model.container_record import BaseRecord, current_line
-from shoal.model.state_records import CONTAINER, CONTAINERS, JSON_OBJECTS
+from shoal.model.state_records import (
+    ANY_ID,
+    CONTAINER,
+    CONTAINERS,
+    JSON_OBJECTS,
+    PLUGIN_LISTS,
+    SHARES,
+)
 
 _RESTART = "`sudo shoal restart` repairs it, or says what it costs; containers keep running"
 
@@ -33,7 +41,8 @@ def state_files(host: CheckedHost) -> Iterator[Finding]:
                     )
                 else:
                     yield finding(f"{damage}. {files.effect}", advice_of(files.remedies))
-        for damage in _damaged_records(state):
+        layout = (*wrong_entries(state), *missing_directories(state))
+        for damage in (*layout, *_damaged_records(state)):
             if not damaged.is_reported(damage.path):
                 yield problem(str(damage), _RESTART)
     except PermissionError:
@@ -41,13 +50,16 @@ def state_files(host: CheckedHost) -> Iterator[Finding]:
 
 
 def _damaged_records(state: Path) -> Iterator[DamagedFile]:
-    records = [file for pattern in JSON_OBJECTS for file in state.glob(pattern)]
-    for file in (*records, *state.glob(f"{CONTAINERS}/*/{CONTAINER}")):
+    patterns = (*JSON_OBJECTS, f"{CONTAINERS}/{ANY_ID}/{CONTAINER}")
+    # Only a name with a wildcard also matches a link to nothing.
+    for file in (
+        file for pattern in patterns for file in state.glob(f"{pattern[:-1]}[{pattern[-1]}]")
+    ):
         try:
             if file.name == CONTAINER:
                 read_checked(file, partial(_check_container, file.parent.name))
-            else:
-                read_json(file, dict)
+            elif not read_json(file, dict) and file.name not in (SHARES, PLUGIN_LISTS):
+                yield DamagedFile(file, "it has no fields")
         except DamagedFile as damage:
             yield damage
         except FileNotFoundError:

@@ -5,6 +5,7 @@ The supervisor repairs them when it starts, and the agent while it runs.
 
 import base64
 import re
+from collections.abc import Callable, Mapping
 from functools import partial
 from ipaddress import IPv4Network
 from pathlib import Path
@@ -18,11 +19,13 @@ from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.data_key_files import plain_key_path, sealed_key_path
 from shoal.common.host.mesh_file import mesh_directory
 from shoal.common.host.spare_copies import VitalFiles
+from shoal.common.host.state_layout import repair_layout
 from shoal.common.pki.certificates import load_chain, load_key, public_key_bytes
 from shoal.common.pki.identity import CERTIFICATE_FILE, KEY_FILE, ROOTS_FILE, identity_of
 from shoal.model.api.host_problems import Remedy
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.api.problems import Severity
+from shoal.model.state_records import JOURNAL
 from shoal.model.validate.mesh import check_membership
 
 _KEY_BYTES = 32
@@ -44,7 +47,6 @@ _REJOIN = Remedy(
     command="docker swarm leave --force",
 )
 _NOT_A_NODE = "The host stays out of its cluster, and keeps its containers and volumes."
-_MADE_ANEW = "Shoal makes a new one when it restarts."
 _RESTART = Remedy(label="Restart Shoal; containers keep running", command="sudo shoal restart")
 
 
@@ -61,6 +63,8 @@ def identity_files(config: HostConfig) -> VitalFiles:
         check_set=lambda key, own, roots: identity_of(
             key_pem=key, certificate_pem=own, roots_pem=roots
         ),
+        is_needed=config.manager_secrets.exists,
+        is_expected=Path(config.state, JOURNAL).exists,  # leaving deletes it first
     )
 
 
@@ -103,17 +107,23 @@ def etcd_certificate_files(config: HostConfig) -> VitalFiles:
         "This manager's etcd cannot start until another manager issues a new certificate.",
         (PUT_BACK, RESTORE_CLUSTER),
         check_set=_check_pair,
+        is_needed=lambda: True,
     )
 
 
 def bridge_subnet_file(state: Path) -> VitalFiles:
     parsers = {state / "bridge-subnet": parse_bridge_subnet}
-    return VitalFiles(parsers, _MADE_ANEW, (_RESTART,), Severity.WARNING)
+    return _made_once(parsers)
 
 
 def engine_id_file(state: Path) -> VitalFiles:
     parsers = {state / "engine-id": parse_engine_id}
-    return VitalFiles(parsers, _MADE_ANEW, (_RESTART,), Severity.WARNING)
+    return _made_once(parsers)
+
+
+def _made_once(parsers: Mapping[Path, Callable[[bytes], object]]) -> VitalFiles:
+    effect = "Shoal makes a new one when it restarts."
+    return VitalFiles(parsers, effect, (_RESTART,), Severity.WARNING, is_needed=lambda: True)
 
 
 def vital_files(config: HostConfig) -> tuple[VitalFiles, ...]:
@@ -154,6 +164,7 @@ def vital_files(config: HostConfig) -> tuple[VitalFiles, ...]:
 def repair_vital_files(config: HostConfig) -> None:
     """Restore or report the damaged files. Nothing else may be writing them."""
     damaged = DamagedFiles(config.state, config.run)
+    repair_layout(Path(config.state), damaged)
     for files in vital_files(config):
         files.repair(damaged)
 

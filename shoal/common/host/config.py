@@ -209,7 +209,7 @@ def _read_file(file: Path | None) -> Mapping[str, object]:
             return {}
         raise InvalidArgument(f"configuration file {path} does not exist") from error
     except (OSError, tomllib.TOMLDecodeError) as error:
-        reason = f"{error}{no_break_space_hint(text)}"
+        reason = f"{error}{no_break_space_hint(text)}. Correct it, or restore it from a backup"
         raise InvalidArgument(f"configuration file {path} cannot be read: {reason}") from error
 
 

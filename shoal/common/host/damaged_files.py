@@ -77,15 +77,18 @@ class DamagedFiles:
 
         The report survives reboots, until the file is `repaired` or users delete what was set
         aside. If the disk refuses the move, this reports the file in place and returns False.
+        A file that is missing gets the same lasting report.
         """
         problem = self._problem(damage, effect, remedies, severity)
         directory, source = self._directory_for(damage.path), whole or damage.path
         names = (source.name + (f".{count}" if count else "") for count in itertools.count())
         target = next(directory / n for n in names if not os.path.lexists(directory / n))
+        exists = os.path.lexists(source)
+        place = f" The damaged data is now in {target}." if exists else ""
         note = replace(
             problem,
             id=_SET_ASIDE + directory.name,
-            reason=f"{problem.reason} The damaged data is now in {target}.",
+            reason=problem.reason + place,
             remedies=(*remedies, _dismissal(directory)),
             since=SystemClock().now(),
         )
@@ -93,7 +96,10 @@ class DamagedFiles:
             self._aside.mkdir(mode=0o700, exist_ok=True)
             directory.mkdir(mode=0o700, exist_ok=True)
             replace_file(directory / _NOTE, msgspec.json.encode(note))
-            source.rename(target)
+            if exists:
+                source.rename(target)
+            else:
+                target.touch()
             sync_directory(directory)
         except OSError as error:
             _log.error("damaged file not set aside", path=str(source), reason=str(error))
@@ -102,6 +108,15 @@ class DamagedFiles:
         self._problems.end(problem.id)
         self._problems.report(note)
         return True
+
+    def mark_lost(self, record: Path) -> DamagedFile:
+        """Put an empty file in place of a missing record, which so stays damaged for good."""
+        try:
+            record.parent.mkdir(mode=0o711, exist_ok=True)
+            record.touch(0o600)
+        except OSError as error:
+            _log.error("missing file not marked", path=str(record), reason=str(error))
+        return DamagedFile(record, "it was missing")
 
     def is_set_aside(self, file: Path) -> bool:
         return self._directory_for(file).exists()
@@ -174,6 +189,8 @@ class DamagedFiles:
 
     def _notes(self) -> Iterator[HostProblem]:
         for directory in _entries(self._aside):
+            if not directory.name.isprintable():  # not Shoal's, and JSON cannot name it
+                continue
             if not any(not entry.name.startswith(_NOTE) for entry in _entries(directory)):
                 continue
             try:

@@ -28,4 +28,4 @@ def is_new_host(config: HostConfig) -> bool:
 
 
 def _has_never_run(state: Path) -> bool:
-    return not (state / "containers").exists()
+    return not any((state / name).exists() for name in ("containers", "engine-id"))

@@ -4,6 +4,7 @@ The files themselves stay the truth, because earlier versions and users change t
 spare. It is used only when they are damaged.
 """
 
+import contextlib
 import hashlib
 import os
 from collections.abc import Callable, Mapping, Sequence
@@ -46,6 +47,7 @@ class VitalFiles(NamedTuple):
         effect: what the damage costs if there is no spare copy.
         check_set: gets all contents, and rejects those that do not belong together.
         is_needed: whether the files must exist. Otherwise, deleting them deletes the spare.
+        is_expected: whether other files prove that they existed, also without a spare.
         witness: the files never change unless this one does. That shows damage in a key, for
             which any bytes are valid.
     """
@@ -56,6 +58,7 @@ class VitalFiles(NamedTuple):
     severity: Severity = Severity.CRITICAL
     check_set: Callable[..., object] = lambda *_: None
     is_needed: Callable[[], bool] = lambda: False
+    is_expected: Callable[[], bool] = lambda: False
     witness: Path | None = None
 
     @property
@@ -103,6 +106,8 @@ class VitalFiles(NamedTuple):
                 _log.error("files not restored", path=str(self.spare), reason=str(error))
             damages = self.damages()
         for damage in damages:
+            with contextlib.suppress(OSError):  # the report lasts only while its path exists
+                self.spare.parent.mkdir(mode=0o700, exist_ok=True)
             damaged.report(damage, self.effect, self.remedies, self.severity)
         for path in {*self.parsers, self.spare.parent} - {damage.path for damage in damages}:
             damaged.intact(path)
@@ -118,7 +123,8 @@ class VitalFiles(NamedTuple):
                 missing.append(file.name)
             except DamagedFile as damage:
                 damages.append(damage)
-        if missing and (contents or damages or (spare is not None and self.is_needed())):
+        is_lost = contents or damages or (spare is not None and self.is_needed())
+        if missing and (is_lost or self.is_expected()):
             damages.append(DamagedFile(self.spare.parent, f"it lacks {', '.join(missing)}"))
         if contents and not damages:
             damages = self._mismatches(contents, spare)
@@ -178,7 +184,6 @@ class VitalFiles(NamedTuple):
         causes = {damage.path: damage for damage in damages}
         for file in self.parsers:
             content = spare.contents[file.name]
-            damage: DamagedFile | None
             try:
                 if read_checked(file, bytes) == content:
                     continue
@@ -188,8 +193,8 @@ class VitalFiles(NamedTuple):
             except DamagedFile as unreadable:
                 damage = unreadable
             except FileNotFoundError:
-                damage = None
-            if damage is not None and not damaged.set_aside(damage, _RESTORED):
+                damage = DamagedFile(file, "it is missing")
+            if not damaged.set_aside(damage, _RESTORED):
                 return
             replace_file(file, content, spare.modes[file.name])
             _log.warning("file restored from its spare copy", path=str(file))

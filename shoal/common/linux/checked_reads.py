@@ -51,6 +51,8 @@ def read_checked(file: Path, parse: Callable[[bytes], T], limit: int = -1) -> T:
         finally:
             os.close(handle)
     except OSError as error:
+        if isinstance(error, FileNotFoundError) and os.path.islink(file):
+            raise DamagedFile(file, "it is a link to nothing") from error
         if not is_damage(error):
             raise
         raise DamagedFile(file, f"it cannot be read ({error.strerror})") from error
@@ -76,7 +78,7 @@ def check_start(file: Path, start: bytes = b"") -> None:
 def parse_checked(file: Path, content: bytes, parse: Callable[[bytes], T]) -> T:
     """Parse the content of `file`; DamagedFile if `parse` rejects it."""
     try:
-        return parse(content)
+        parsed = parse(content)
     except (ValueError, msgspec.MsgspecError, ClusterError) as error:
         if not content:
             cause = "it is empty"
@@ -85,6 +87,10 @@ def parse_checked(file: Path, content: bytes, parse: Callable[[bytes], T]) -> T:
         else:
             cause = f"its content is invalid ({str(error)[:200]})"
         raise DamagedFile(file, cause) from error
+    is_struct = isinstance(parsed, msgspec.Struct)
+    if is_struct and content.strip() == b"{}" != msgspec.json.encode(parsed):
+        raise DamagedFile(file, "it has no fields")  # their defaults were never written
+    return parsed
 
 
 def is_damage(error: OSError) -> bool:

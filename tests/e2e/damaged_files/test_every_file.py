@@ -11,16 +11,20 @@ import pytest
 
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux.checked_reads import DamagedFile, read_checked
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, eventually
 from tests.e2e.damaged_files.kinds import KINDS, Outcome, files_in, kind_of
 from tests.e2e.damaged_files.used_host import UsedHost
 from tests.e2e.mesh_cluster import running_mesh
-from tests.file_damage import DAMAGES, put_back
+from tests.file_damage import DAMAGES, RECORD_DAMAGES, put_back
 from tests.volume_watchdog import watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 
 _DAMAGED = (Outcome.RESTORED, Outcome.KEPT, Outcome.ASIDE, Outcome.REBUILT, Outcome.HARMLESS)
+_MAY_BE_EMPTY = {
+    "object": ("shares.json", "plugin-lists.json", "endpoints.json"),
+    "list": ("managers.json",),
+}
 
 
 def content_of(file: Path) -> bytes | None:
@@ -54,12 +58,13 @@ class Trial:
         for name, way in zip(names, itertools.cycle(ways)):
             file = self.state / name
             self.before[name] = file.read_bytes(), file.stat().st_mode & 0o777
-            DAMAGES[way](file)
+            is_valid = file.name in _MAY_BE_EMPTY.get(way, ())
+            RECORD_DAMAGES["null" if is_valid else way](file)
             self.after[name] = content_of(file)
 
     def boot(self) -> None:
         (self.state / "host.log").write_bytes(b"")
-        self.host.cluster.sandbox("start", "m1")
+        self.host.start()
         self.host.await_services()
         assert self.node == self.host.docker(
             "info", "-f", "{{.ID}} {{.Swarm.NodeID}} {{.Swarm.NodeAddr}}"
@@ -144,19 +149,6 @@ def missing_in(text: str, paths: Iterable[str]) -> list[str]:
     return [path for path in paths if f"{path} is damaged" not in text]
 
 
-@pytest.fixture
-def small_host(images: None, tmp_path: Path) -> Iterator[UsedHost]:
-    cluster = Cluster(f"files{os.getpid() % 100000}")
-    try:
-        cluster.up(1, 0)
-        cluster.load("busybox-latest")
-        host = UsedHost(cluster)
-        host.use_basics(tmp_path)
-        yield host
-    finally:
-        cluster.sandbox("down")
-
-
 @pytest.fixture(scope="module")
 def full_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[UsedHost]:
     with running_mesh(1, 1) as cluster, ExitStack() as stack:
@@ -191,7 +183,7 @@ def test_every_row_matches_a_file_of_a_used_host(full_host: UsedHost) -> None:
 
 
 @pytest.mark.release
-@pytest.mark.parametrize("way", DAMAGES)
+@pytest.mark.parametrize("way", RECORD_DAMAGES)
 def test_every_kind_of_file_costs_only_its_own_object(full_host: UsedHost, way: str) -> None:
     full_host.await_copies()
     trial = Trial(full_host)
@@ -200,6 +192,20 @@ def test_every_kind_of_file_costs_only_its_own_object(full_host: UsedHost, way: 
         full_host.await_copies()
     finally:
         trial.undo()
+
+
+@pytest.mark.release
+def test_ingress_floating_ip_git_and_autolock_follow_the_rule(small_host: UsedHost) -> None:
+    """Apart from images and the encrypted key, they keep their data in the store."""
+    with ExitStack() as stack:
+        lan, app = small_host.use_the_edge(stack)
+        trial = Trial(small_host)
+        assert "manager/data.key.sealed" in trial.outcomes
+        trial.run(tuple(RECORD_DAMAGES))
+        eventually(lan.holders, bool)
+        assert app.push({"index.html": "two"})["State"] == "deployed"
+        eventually(app.page, "two".__eq__)
+        assert not list(small_host.state.glob("manager/data.key.spare"))
 
 
 @pytest.mark.release

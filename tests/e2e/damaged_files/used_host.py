@@ -2,7 +2,8 @@
 
 import json
 import subprocess
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -11,10 +12,14 @@ from shoal.model.assignment import OutdatedVolume
 from tests.e2e.backup_client import shoal
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.git_app import GitApp, project
 from tests.e2e.plugins.test_managed import directory as plugin_directory
+from tests.e2e.test_floating_ip import Lan
 from tests.fuse import rclone_mount
+from tests.git_server import git_server
 from tests.http_receiver import http_receiver
 from tests.project_files import write_files
+from tests.tools import tool
 
 SLEEP = ("busybox", "sleep", "9999")
 _KILL = "--stop-signal=KILL"
@@ -38,6 +43,19 @@ class UsedHost:
         self.shoal = partial(shoal, cluster, "m1")
         self.state = cluster.run_directory("m1").with_name("state").resolve()
         self.services = {"web": "/data/kept"}
+        self._unlock_key = ""
+
+    def start(self) -> None:
+        self.cluster.sandbox("start", "m1")
+        if self._unlock_key:
+            self.docker("swarm", "unlock", stdin=self._unlock_key)
+
+    @contextmanager
+    def powered_off(self) -> Iterator[None]:
+        self.cluster.sandbox("kill", "m1")
+        yield
+        (self.state / "host.log").write_bytes(b"")
+        self.start()
 
     def use_basics(self, scratch: Path) -> None:
         docker = self.docker
@@ -80,6 +98,23 @@ class UsedHost:
             "backup", "schedule", "@daily", f"--to={scratch}/backups", "--volumes", "shop"
         )
 
+    def use_the_edge(self, stack: ExitStack) -> tuple[Lan, GitApp]:
+        """Serve an app from git on a floating IP, verify a backup, and turn on autolock."""
+        lan = Lan(self.cluster, ("m1",))
+        self.shoal(
+            "ingress", "on", f"--traefik={tool('traefik')}", "--floating-ip", lan.address
+        )
+        server = stack.enter_context(git_server(self.cluster.machine_address))
+        app = GitApp(self.cluster, server, "blog")
+        app.repository.push(project("one"))
+        app.add()
+        self.shoal("backup", f"{app.path}/backup")
+        self.shoal("backup", "verify", f"{app.path}/backup")
+        self.docker("swarm", "update", "--autolock")
+        self._unlock_key = self.docker("swarm", "unlock-key", "-q")
+        eventually((self.state / "manager/data.key").exists, lambda exists: not exists)
+        return lan, app
+
     def _build(self, context: Path) -> None:
         steps = "FROM busybox\nCOPY a /\nRUN --mount=type=cache,dst=/c cp /a /c/a\n"
         write_files(context, {"Dockerfile": steps, "a": "a", ".dockerignore": "docker"})
@@ -87,7 +122,7 @@ class UsedHost:
         done = BuildKitClient(self.cluster, "m1", context / "docker").build(context, "built:1")
         assert done.returncode == 0, done.stderr
 
-    def _deploy(self, project: Path) -> None:
+    def _deploy(self, folder: Path) -> None:
         labels = {"shoal.volumes.copies": "2", "shoal.volumes.size": "64m"}
         placed = {**_APP["deploy"], "placement": {"constraints": ["node.hostname==m1"]}}
         compose = {
@@ -97,10 +132,10 @@ class UsedHost:
             },
             "volumes": {"rows": {"labels": labels}},
         }
-        write_files(project, {"compose.yaml": json.dumps(compose), "data/kept": "kept"})
-        subprocess.run(["git", "init", "-q", project], check=True)
-        subprocess.run(["git", "-C", project, "add", "."], check=True)
-        self.shoal("deploy", "--name=shop", f"-f{project}/compose.yaml")
+        write_files(folder, {"compose.yaml": json.dumps(compose), "data/kept": "kept"})
+        subprocess.run(["git", "init", "-q", folder], check=True)
+        subprocess.run(["git", "-C", folder, "add", "."], check=True)
+        self.shoal("deploy", "--name=shop", f"-f{folder}/compose.yaml")
         self.await_copies()
         assert self.inside("shop_db", "echo kept >/data/kept; sync /data/kept /data; echo 1")
         self.services |= {"shop_db": "/data/kept", "shop_seeded": "/data/kept"}

@@ -1,5 +1,6 @@
 """A damaged record deletes nothing, and one that fences counts as its strictest value."""
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -7,7 +8,7 @@ from msgspec.structs import replace
 
 from agent.cluster.journal import NO_STAMP, Entry, Journal
 from agent.disk.state_files import StateFiles
-from agent.engine import records
+from agent.engine import monitor_files, records
 from agent.engine.container import Directories
 from agent.engine.damaged_records import load_containers
 from agent.mesh.stored_state import MeshFiles
@@ -20,16 +21,17 @@ from agent.volumes.records import write_mark
 from shoal.common.clock import SystemClock
 from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
-from shoal.model.assignment import OutdatedVolume
+from shoal.common.host.state_layout import keep_directories, repair_layout
+from shoal.model.assignment import OutdatedVolume, Stamp
 from shoal.model.errors import Unavailable
 from tests.containers import make_record, make_shares
-from tests.file_damage import ALL_DAMAGES, cut
+from tests.file_damage import RECORD_DAMAGES, cut, missing
 from tests.unit.agent.replication.pair import NEW
 
 
-@pytest.fixture(params=ALL_DAMAGES)
+@pytest.fixture(params=RECORD_DAMAGES)
 def damage(request):
-    return ALL_DAMAGES[request.param]
+    return RECORD_DAMAGES[request.param]
 
 
 @pytest.fixture
@@ -63,6 +65,75 @@ def test_cut_container_record_does_not_go_back_to_earlier_state(tmp_path):
     directories = Directories(directory.parent, tmp_path, StateFiles(tmp_path / "w"))
     ((_, container),) = load_containers(directories)
     assert container.record.restart_count == 4
+
+
+@pytest.mark.parametrize("lost", ["container.json*", "."])
+def test_container_without_record_is_kept_and_strays_are_left_alone(tmp_path, damaged, lost):
+    (directory := tmp_path / "containers" / make_record().id).mkdir(parents=True)
+    (incomplete := directory.with_name("a" * 64)).mkdir()
+    directory.with_name("lost+found").mkdir()
+    monitor_files.write(directory)
+    if lost == ".":
+        directory.rmdir()
+    directories = Directories(directory.parent, tmp_path, StateFiles(tmp_path / "w", damaged))
+    found = dict(load_containers(directories))
+    assert (found.pop(directory).state.status, found) == ("dead", {incomplete: None})
+    assert damaged.is_reported(directory / "container.json")
+
+
+@pytest.mark.parametrize("lost", ["data", "data/_data"])
+def test_lost_volume_is_not_used_empty_until_it_is_created_again(tmp_path, damaged, lost):
+    Volumes(tmp_path, SystemClock()).ensure("data")
+    shutil.rmtree(tmp_path / lost)
+    Volumes(tmp_path, SystemClock(), damaged).expect("data")
+    volumes = Volumes(tmp_path, SystemClock(), damaged)
+    volumes.ensure("data", claimed_by="container")
+    with pytest.raises(Unavailable, match="data/_data is missing"):
+        volumes.check_open("data")
+    assert damaged.is_reported(tmp_path / "data")
+    assert Path(volumes.ensure("data").mountpoint).is_dir()
+    volumes.check_open("data")
+    assert not damaged.problems()
+
+
+def test_volume_without_record_keeps_its_data(tmp_path, damaged):
+    for name in ("data", "lost+found"):
+        (tmp_path / name / "_data/file").mkdir(parents=True)
+    (tmp_path / "incomplete/_data").mkdir(parents=True)
+    volumes = Volumes(tmp_path, SystemClock(), damaged)
+    assert [volume.name for volume in volumes] == ["data"]
+    volumes.check_open("data")
+    assert damaged.is_reported(tmp_path / "data/volume.json")
+
+
+def test_wrong_directories_are_reported_and_link_to_data_stays(tmp_path, damaged):
+    keep_directories(tmp_path, damaged)
+    assert not damaged.problems()
+    names = ("audit", "networks", "volumes")
+    for name in names:
+        (tmp_path / name).rmdir()
+    (tmp_path / "networks").touch()
+    (tmp_path / "volumes").symlink_to("disk")
+    repair_layout(tmp_path, damaged)
+    keep_directories(tmp_path, damaged)
+    damaged.review()
+    assert all(damaged.is_reported(tmp_path / name) for name in names)
+    assert [(tmp_path / name).is_dir() for name in names] == [True, True, False]
+    (tmp_path / "disk").mkdir()
+    repair_layout(tmp_path, damaged)
+    assert not damaged.is_reported(tmp_path / "volumes")
+
+
+@pytest.mark.parametrize("way", [*RECORD_DAMAGES.values(), missing])
+def test_lost_journal_keeps_its_fence_until_the_node_leaves(tmp_path, damaged, way):
+    Journal(tmp_path).save(Entry(stamp=Stamp(incarnation=2, epoch=7, revision=50)))
+    way(tmp_path / "agent.json")
+    for _ in range(2):
+        journal = Journal(tmp_path, StateFiles(tmp_path / "w", damaged))
+        assert journal.load().stamp == Stamp(incarnation=2, epoch=7, revision=0)
+        assert damaged.is_reported(tmp_path / "agent.json")
+    journal.remove()
+    assert (Journal(tmp_path).load(), damaged.problems()) == (Entry(), ())
 
 
 def test_volumes_stay_listed_and_fenced(tmp_path, damaged, damage):
@@ -110,11 +181,12 @@ def test_removed_node_stays_removed(tmp_path, damage):
     assert files.load_removal()
 
 
-async def test_bind_of_empty_directory_waits_for_list_of_shares(tmp_path, damage):
+@pytest.mark.parametrize("way", sorted(RECORD_DAMAGES.keys() - {"object"}))  # a valid list
+async def test_bind_of_empty_directory_waits_for_list_of_shares(tmp_path, way):
     for name in ("state", "empty", "used/file"):
         (tmp_path / name).mkdir(parents=True)
     (file := tmp_path / "state/shares.json").write_text('{"/mnt/nas": "nfs"}')
-    damage(file)
+    RECORD_DAMAGES[way](file)
     async with make_shares(tmp_path) as shares:
         await shares.check([BoundPath(str(tmp_path / "used"))])
         for name in ("empty", "empty/missing"):

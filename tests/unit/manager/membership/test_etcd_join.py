@@ -45,6 +45,9 @@ class Others:
             raise answer
         return answer
 
+    def has_peers(self) -> bool:
+        return True
+
     async def add_learner(self, name: str, peer_url: str) -> AddedLearner:
         raise AssertionError("not asked here")
 

@@ -69,7 +69,15 @@ def test_damaged_keys_are_restored(config, state, way):
     repair_vital_files(config)
     assert [file.read_bytes() for file in files] == before
     assert [file.stat().st_mode & 0o777 for file in files] == [0o600, 0o600]
-    assert way == "deleted" or all(str(file) in reasons(config) for file in files)
+    assert all(str(file) in reasons(config) for file in files)
+
+
+def test_node_whose_identity_directory_is_lost_stays_out_of_its_cluster(config, state):
+    (state / "agent.json").touch()
+    shutil.rmtree(state / "identity")
+    repair_vital_files(config)
+    assert "lacks node.key" in reasons(config)
+    assert "lacks node.key" in why_not_a_node(config)
 
 
 def test_valid_key_of_another_certificate_is_damage(config, state):

@@ -1,0 +1,37 @@
+"""A damaged part of a log hides only its own lines."""
+
+from pathlib import Path
+
+import pytest
+
+from agent.logs.compressed import compress
+from agent.logs.query import LogQuery
+from tests.file_damage import cut, empty, garbage, zeroed
+from tests.unit.agent.logs.writing import BEGINNING, out, read, write
+
+
+def zeroed_head(file: Path) -> None:
+    file.write_bytes(bytes(512) + file.read_bytes()[512:])
+
+
+def zeroed_tail(file: Path) -> None:
+    file.write_bytes(file.read_bytes()[:-512] + bytes(512))
+
+
+@pytest.mark.parametrize("damage", [empty, zeroed, cut, garbage, zeroed_head, zeroed_tail])
+@pytest.mark.parametrize("name", ["log.2", "log.2.gz"])
+async def test_damaged_file_hides_no_line_of_the_others(
+    tmp_path: Path, name: str, damage
+) -> None:
+    write(tmp_path / "log.3", [out(0, "first")])
+    write(plain := tmp_path / "log.2", [out(1, f"line {number**5}") for number in range(500)])
+    write(tmp_path / "log", [out(2, "last")])
+    if name != plain.name:
+        with plain.open("rb") as source:
+            (tmp_path / name).write_bytes(b"".join(compress(source, 1)))
+        plain.unlink()
+    damage(tmp_path / name)
+    for query in (LogQuery(), LogQuery(tail=999), LogQuery(since=BEGINNING)):
+        lines = [text for _, _, text in await read(tmp_path, query)]
+        assert (lines[0], lines[-1]) == ("first\n", "last\n")
+        assert len(lines) > 100 or damage in (empty, zeroed, garbage) or name != plain.name
