@@ -12,7 +12,7 @@ from pathlib import Path
 
 import msgspec
 
-from shoal.common.cluster.advertise import Advertised, choice_path
+from shoal.common.cluster.advertise import Advertised, choice_path, mesh_address
 from shoal.common.cluster.known_managers import managers_path
 from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
@@ -147,16 +147,17 @@ def vital_files(config: HostConfig) -> tuple[VitalFiles, ...]:
             Severity.WARNING,
         ),
         VitalFiles(
-            {mesh / "private-key": lambda text: _check_key(base64.b64decode(text))},
-            "The node cannot reach the others through the mesh.",
-            (PUT_BACK, _REJOIN),
-            is_needed=lambda: True,
-        ),
-        VitalFiles(
             {mesh / "membership.json": _check_membership},
             "The node cannot reach the others through the mesh.",
             (Remedy(label="Run `shoal node repair` for this host"),),
             is_needed=lambda: True,
+        ),
+        VitalFiles(
+            {mesh / "private-key": lambda text: _check_key(base64.b64decode(text))},
+            "The node cannot reach the others through the mesh.",
+            (PUT_BACK, _REJOIN, RESTORE_CLUSTER),
+            is_needed=lambda: True,
+            is_expected=lambda: bool(mesh_address(config)) and (state / JOURNAL).exists(),
         ),
     )
 

@@ -11,6 +11,7 @@ from manager.ca.authority import ClusterAuthority, EtcdAuthority
 from manager.membership.secret_files import ManagerFiles
 from shoal.cli.doctor.finding import CheckedHost
 from shoal.cli.doctor.state_files import state_files
+from shoal.common.cluster.advertise import Advertised, save_choice
 from shoal.common.cluster.vital_files import (
     keep_spare_copies,
     repair_vital_files,
@@ -19,6 +20,7 @@ from shoal.common.cluster.vital_files import (
 from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
 from shoal.common.host.data_key_files import remove_unlocked_key
+from shoal.common.host.mesh_file import mesh_device
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.pki.certificates import Role, new_csr_pem, new_key_pem
 from shoal.common.pki.identity import IdentityStore
@@ -78,6 +80,14 @@ def test_node_whose_identity_directory_is_lost_stays_out_of_its_cluster(config, 
     repair_vital_files(config)
     assert "lacks node.key" in reasons(config)
     assert "lacks node.key" in why_not_a_node(config)
+
+
+def test_lost_mesh_directory_is_reported_and_its_key_not_made_anew(config, state):
+    (state / "agent.json").touch()
+    save_choice(config, Advertised(address="10.31.192.1", interface=mesh_device(config)))
+    repair_vital_files(config)
+    assert "mesh is damaged: it lacks private-key" in reasons(config)
+    assert not list((state / "mesh").iterdir())
 
 
 def test_valid_key_of_another_certificate_is_damage(config, state):
