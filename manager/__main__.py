@@ -39,6 +39,7 @@ from manager.membership.integrity.comparison import Copies
 from manager.membership.integrity.copy_checks import CopyChecks
 from manager.membership.integrity.digests import serving_digests
 from manager.membership.integrity.etcd_watch import EtcdWatch
+from manager.membership.integrity.origin import Origin
 from manager.membership.integrity.peer_digests import PeerDigests
 from manager.membership.integrity.repair import Repair
 from manager.membership.secret_files import ManagerFiles
@@ -226,9 +227,8 @@ class Manager:
         repair = Repair(self._config, member, member_api.discard, member_api.has_peers)
         ask = PeerDigests(self._config, host.identity).ask
         reports = HostProblems(self._config.run)
-        checks = CopyChecks(
-            kv, Copies(kv, identity.node_id, ask), reports, self._config.hostname
-        )
+        copies = Copies(kv, identity.node_id, ask, Origin(self._config.state))
+        checks = CopyChecks(kv, copies, reports, self._config.hostname)
         watch = EtcdWatch(
             member,
             kv,

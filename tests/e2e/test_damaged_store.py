@@ -1,5 +1,6 @@
 """Managers whose etcd data is damaged, or whose etcd does not run for another reason."""
 
+import asyncio
 import os
 import shutil
 import signal
@@ -10,6 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from manager.store.etcd import connect
+from manager.store.kv import DeleteRange
+from manager.store.raft_log import SNAPSHOT_ENTRIES
+from shoal.common.host.host_problems import HostProblems
+from shoal.model.store_health import COPIES_DIFFER
 from tests import store_damage
 from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster
@@ -101,6 +107,31 @@ def test_changed_value_is_never_served_and_the_copy_is_replaced() -> None:
 
         hosts.docker("m3", "node", "demote", "m2")
         eventually(partial(set_aside, hosts, "m2"), lambda copies: not copies)
+
+
+async def outrun_the_log(directory: Path) -> None:
+    """Write until a stopped member needs a snapshot, which this member must then send."""
+    async with connect(directory) as kv:
+        status = await kv.status()
+        assert status.leader == status.member
+        for _ in range(SNAPSHOT_ENTRIES // 50 + 10):
+            async with asyncio.TaskGroup() as group:
+                for _ in range(50):
+                    group.create_task(kv.txn((), (DeleteRange(b"none"),)))
+
+
+def test_damage_that_a_snapshot_has_spread_outvotes_no_intact_copy() -> None:
+    with with_value(3) as hosts:
+        old = member_id(hosts, "m2")
+        hosts.sandbox("stop", "m3")
+        asyncio.run(outrun_the_log(hosts.etcd_directory("m1")))
+        flip(state(hosts, "m1"))
+        hosts.sandbox("start", "m3")
+        assert eventually(partial(value, hosts, "m3"), bool, 120) == "ACCOUNT=4001"
+        for host in hosts.hosts:
+            problems = HostProblems(hosts.run_directory(host))
+            eventually(problems.all, lambda all_: COPIES_DIFFER in [p.id for p in all_], 120, 1)
+        assert (member_id(hosts, "m2"), value(hosts, "m2")) == (old, RIGHT)
 
 
 def test_backup_is_not_taken_from_a_changed_copy(tmp_path: Path, monkeypatch) -> None:

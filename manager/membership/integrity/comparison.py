@@ -11,6 +11,7 @@ import structlog
 from msgspec import Struct, field
 
 from manager.membership.integrity.digests import HashedKV, current_revision, digest_at
+from manager.membership.integrity.origin import Origin
 from manager.store.kv import Member
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.client_request import build_target
@@ -44,12 +45,14 @@ class Verdict(Enum):
 class Comparison(Struct, frozen=True, kw_only=True):
     """The digests of one revision. `others` has the voters that gave one, by node ID.
 
-    `seconds` is what this manager's own digests took.
+    `seconds` is what this manager's own digests took. Where digests differ, a copy that
+    `is_replaced` has no vote: it may only repeat the damage of its source.
     """
 
     voters: int
     revision: int = 0
     own: str = ""
+    is_replaced: bool = False
     others: Mapping[str, StoreDigest] = field(default_factory=dict)
     seconds: float = 0.0
 
@@ -60,20 +63,24 @@ class Comparison(Struct, frozen=True, kw_only=True):
 
     @property
     def verdict(self) -> Verdict:
-        votes = Counter([self.own, *(answer.digest for answer in self.others.values())])
+        if not self.differing:
+            return Verdict.SOUND if len(self.others) >= self.voters // 2 else Verdict.UNKNOWN
+        votes = Counter(other.digest for other in self.others.values() if not other.is_replaced)
+        votes[self.own] += not self.is_replaced
         digest, count = votes.most_common(1)[0]
         if count > self.voters // 2:
             return Verdict.SOUND if digest == self.own else Verdict.OUTVOTED
-        return Verdict.UNDECIDED if len(votes) > 1 else Verdict.UNKNOWN
+        return Verdict.UNDECIDED
 
 
 class Copies:
     """Compares the copies. A voter that is down, or of an earlier version, has no vote."""
 
-    def __init__(self, kv: HashedKV, me: NodeID, ask: AskPeer) -> None:
+    def __init__(self, kv: HashedKV, me: NodeID, ask: AskPeer, origin: Origin) -> None:
         self._kv = kv
         self._me = me
         self._ask = ask
+        self._origin = origin
 
     async def compare(self, *, is_starting: bool = False) -> Comparison:
         """Compare at the current revision; `Unavailable` without a quorum.
@@ -81,6 +88,15 @@ class Copies:
         With `is_starting`, this returns as soon as a majority agrees with this copy.
         """
         revision = await current_revision(self._kv)
+        inode = await asyncio.to_thread(self._origin.inode)
+        found = await self._compare(revision, is_starting=is_starting)
+        are_all_equal = len(found.others) + 1 == found.voters and not found.differing
+        await asyncio.to_thread(
+            self._origin.note_comparison, inode, are_all_equal=are_all_equal
+        )
+        return found
+
+    async def _compare(self, revision: int, *, is_starting: bool) -> Comparison:
         voters = [member for member in await self._kv.member_list() if not member.is_learner]
         if len(voters) == 1 or all(member.name != self._me for member in voters):
             return Comparison(voters=len(voters), revision=revision)
@@ -110,8 +126,14 @@ class Copies:
         began = monotonic()
         own = await digest_at(self._kv, revision, of_content=of_content)
         now, others = monotonic(), dict[str, StoreDigest]()
+        is_replaced = of_content and await asyncio.to_thread(self._origin.is_replaced)
         found = Comparison(
-            voters=len(voters), revision=revision, own=own, others=others, seconds=now - began
+            voters=len(voters),
+            revision=revision,
+            own=own,
+            is_replaced=is_replaced,
+            others=others,
+            seconds=now - began,
         )
         me = next(member for member in voters if member.name == self._me)
         query = {

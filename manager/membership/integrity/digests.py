@@ -5,6 +5,7 @@ hash includes the history, and depends on compactions and on etcd's version. Onl
 the content, which is all keys and values at one revision, is compared for a proof.
 """
 
+import asyncio
 import hashlib
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -13,6 +14,7 @@ from typing import Protocol
 import msgspec
 from aiohttp import web
 
+from manager.membership.integrity.origin import Origin
 from manager.store.kv import KV, Compacted, Prefix, pages
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
@@ -71,6 +73,7 @@ async def serving_digests(config: HostConfig, kv: HashedKV) -> AsyncIterator[Non
     This needs neither the data key nor a loaded store, so managers that start together do not
     wait for each other.
     """
+    origin = Origin(config.state)
 
     async def answer(call: Call) -> web.StreamResponse:
         wanted, reached = call.number("revision", 0), await current_revision(kv)
@@ -81,7 +84,15 @@ async def serving_digests(config: HostConfig, kv: HashedKV) -> AsyncIterator[Non
             digest = await digest_at(kv, wanted, of_content=call.flag("content"))
         if digest in (_BEHIND, _DISORDERED):  # two such copies must not outvote a third
             digest += f" at {config.address}"
-        return call.json(StoreDigest(hostname=config.hostname, revision=reached, digest=digest))
+        is_replaced = call.flag("content") and await asyncio.to_thread(origin.is_replaced)
+        return call.json(
+            StoreDigest(
+                hostname=config.hostname,
+                revision=reached,
+                digest=digest,
+                is_replaced=is_replaced,
+            )
+        )
 
     router = Router()
     router.bind(HOST_STORE_DIGEST, answer)

@@ -34,12 +34,14 @@ class StoreState(FullJSON, frozen=True, kw_only=True):
 class StoreDigest(FullJSON, frozen=True, kw_only=True):
     """A manager's digest of the requested revision; empty if that is compacted.
 
-    `revision` is the current one of its copy.
+    `revision` is the current one of its copy. `is_replaced`: that copy may have come from
+    another manager since all were last equal.
     """
 
     hostname: str
     revision: int
     digest: str
+    is_replaced: bool = False
 
 
 class ManagerContact(FullJSON, frozen=True, kw_only=True):

@@ -80,7 +80,7 @@ KINDS = (
     Kind(r"plugins/\w+/(fs-\w+|propagated-mount)/.*", Outcome.DATA, is_rare=True),
     Kind(r"plugin-volumes/\w+\.json", Outcome.ASIDE),
     Kind(r"damaged/.*", Outcome.HARMLESS, is_rare=True),
-    Kind(r"etcd/format\.json", Outcome.REBUILT),
+    Kind(r"etcd/(format|data/compared)\.json", Outcome.REBUILT),
     Kind(r"etcd/data/member/(snap|wal)/[^/]+", Outcome.APART, test=_ETCD),
     Kind(r"images/catalog\.json|images/layers/\w+\.json", Outcome.REBUILT),
     Kind(r"images/catalog\.copy", Outcome.APART, test=_IMAGES),

@@ -5,6 +5,7 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from unittest.mock import Mock
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
@@ -13,6 +14,7 @@ from manager.membership.etcd_member import StoreDamaged
 from manager.membership.integrity.comparison import ANSWER_SECONDS, Copies, Verdict
 from manager.membership.integrity.copy_checks import INTERVAL_SECONDS, CopyChecks
 from manager.membership.integrity.digests import current_revision, digest_at
+from manager.membership.integrity.origin import Origin
 from manager.store.keys import CLUSTER
 from manager.store.kv import Member, Put
 from shoal.common.aio.background_loops import stoppable_group
@@ -43,12 +45,17 @@ class Copy:
 
 
 class Managers:
-    """m1 and its peers. Each has a value, or is `old`, `down` or `hung`."""
+    """m1 and its peers. Each has a value, or is `old`, `down` or `hung`.
 
-    def __init__(self, *kinds: str) -> None:
-        self.kinds = dict(enumerate(kinds, 1))
+    A value with a star has come by snapshot.
+    """
+
+    def __init__(self, *kinds: str, origin: Origin | None = None) -> None:
+        self.kinds = {n: kind.rstrip("*") for n, kind in enumerate(kinds, 1)}
+        self.replaced = {n: kind.endswith("*") for n, kind in enumerate(kinds, 1)}
+        origin = origin or Mock(is_replaced=lambda: self.replaced[1])
         self.stores = {n: Copy(len(kinds), hash(kind)) for n, kind in self.kinds.items()}
-        self.copies = Copies(self.stores[1], NodeID("m1"), self.ask)
+        self.copies = Copies(self.stores[1], NodeID("m1"), self.ask, origin)
         self.contents_asked = 0
 
     async def filled(self) -> "Managers":
@@ -69,7 +76,10 @@ class Managers:
         self.contents_asked += of_content
         digest = await digest_at(store, int(query["revision"][0]), of_content=of_content)
         return StoreDigest(
-            hostname=member.name, revision=await current_revision(store), digest=digest
+            hostname=member.name,
+            revision=await current_revision(store),
+            digest=digest,
+            is_replaced=self.replaced[member.id],
         )
 
     def checks(self, run: Path) -> CopyChecks:
@@ -97,6 +107,10 @@ async def running(checks: CopyChecks) -> AsyncIterator[CopyChecks]:
         ("a b c", Verdict.UNDECIDED),
         ("b a down", Verdict.UNDECIDED),
         ("b a a old down", Verdict.UNDECIDED),
+        ("a b b*", Verdict.UNDECIDED),
+        ("b* a a", Verdict.OUTVOTED),
+        ("b b* a a a", Verdict.OUTVOTED),
+        ("a* a* a", Verdict.SOUND),
         ("a old old", Verdict.UNKNOWN),
         ("a down hung", Verdict.UNKNOWN),
     ],
@@ -165,3 +179,22 @@ async def test_no_member_is_added_or_removed_while_the_others_differ(tmp_path: P
         await checks.require_agreement(without="m2")
         with pytest.raises(Unavailable, match="on m1 differs from that on m2"):
             await checks.require_agreement(without="m3")
+
+
+@pytest.mark.parametrize("is_record_damaged", [False, True])
+async def test_replaced_database_has_no_vote_until_all_copies_are_equal(
+    tmp_path: Path, is_record_damaged: bool
+) -> None:
+    async def verdict(kinds: str) -> Verdict:
+        managers = await Managers(*kinds.split(), origin=Origin(tmp_path)).filled()
+        return (await managers.copies.compare()).verdict
+
+    (snap := tmp_path / "etcd/data/member/snap").mkdir(parents=True)
+    (snap / "db").touch()
+    assert await verdict("a a b") is Verdict.SOUND
+    (snap / "received").touch()
+    (snap / "received").replace(snap / ("../../compared.json" if is_record_damaged else "db"))
+    assert await verdict("a a down") is Verdict.SOUND
+    assert await verdict("a a b") is Verdict.UNDECIDED
+    assert await verdict("a a a") is Verdict.SOUND
+    assert await verdict("a a b") is Verdict.SOUND
