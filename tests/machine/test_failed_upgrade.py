@@ -153,3 +153,12 @@ def test_commands_name_the_crash_of_a_build_that_has_served(host, laptop, packag
     host.until("timeout 60 shoal status 2>&1 | grep 'RuntimeError: broken manager'")
     laptop.shoal("cluster", "upgrade", "m1", "--package", package)
     check_runs(host, __version__)
+
+
+def test_reinstallation_repairs_damaged_modules(host, package) -> None:
+    modules = "/usr/lib/shoal/current/site-packages/shoal/supervisor"
+    host.run(f"""echo '(' >{modules}/run.py
+        truncate -s 100 {modules}/__pycache__/main_loop.*.pyc; ! systemctl restart shoal""")
+    assert "Shoal cannot start: SyntaxError" in host.run("! timeout 60 docker ps")
+    host.run(f"dpkg -i {package.name}")
+    check_runs(host, __version__)

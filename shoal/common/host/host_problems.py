@@ -41,13 +41,13 @@ class HostProblems:
             problem = replace(problem, since=since)
             if problem == known:
                 return
-            if known is None:
-                _log.error("problem", id=problem.id, title=problem.title, reason=problem.reason)
             try:
                 self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
                 replace_file(file, msgspec.json.encode(problem), sync="none")
             except OSError as error:
                 _log.error("cannot record a problem", id=problem.id, reason=str(error))
+        if known is None:  # last, because the log may be on a disk that blocks
+            _log.error("problem", id=problem.id, title=problem.title, reason=problem.reason)
 
     def end(self, problem_id: str) -> None:
         """Remove a problem. Idempotent."""
