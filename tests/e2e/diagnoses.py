@@ -2,13 +2,20 @@
 
 import os
 import subprocess
+from pathlib import Path
 
 from tests.e2e.cluster import Cluster, eventually
 
 
+def in_network_of(cluster: Cluster, host: str) -> tuple[str, ...]:
+    """Return a command's prefix. Doctor contacts addresses that exist only in the sandbox."""
+    namespace = Path("/run/netns", cluster.hosts[host]["netns"])
+    return ("nsenter", f"--net={namespace}") if namespace.exists() else ("unshare", "-n")
+
+
 def _output(cluster: Cluster, host: str, *words: str) -> str:
     environment = {**os.environ, "DOCKER_HOST": cluster.hosts[host]["docker_host"]}
-    command = [*cluster.shoal, *words]
+    command = [*in_network_of(cluster, host), *cluster.shoal, *words]
     done = subprocess.run(
         command, env=environment, capture_output=True, text=True, timeout=90, check=False
     )

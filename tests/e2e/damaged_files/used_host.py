@@ -12,6 +12,7 @@ from shoal.model.assignment import OutdatedVolume
 from tests.e2e.backup_client import shoal
 from tests.e2e.buildkit_client import BuildKitClient
 from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.diagnoses import in_network_of
 from tests.e2e.git_app import GitApp, project
 from tests.e2e.plugins.test_managed import directory as plugin_directory
 from tests.e2e.test_floating_ip import Lan
@@ -163,10 +164,14 @@ class UsedHost:
 
     def doctor(self) -> str:
         flags = (f"--state={self.state}", f"--run={self.cluster.run_directory('m1')}")
-        namespace = Path("/run/netns", self.cluster.hosts["m1"]["netns"])
-        inside = ("nsenter", f"--net={namespace}") if namespace.exists() else ("unshare", "-n")
         done = subprocess.run(
-            [*inside, *self.cluster.shoal, "doctor", "--quiet", *flags],
+            [
+                *in_network_of(self.cluster, "m1"),
+                *self.cluster.shoal,
+                "doctor",
+                "--quiet",
+                *flags,
+            ],
             capture_output=True,
             text=True,
             timeout=180,
