@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from agent.disk.tree_removal import remove_tree
+from agent.disk.tree_removal import remove_path, remove_tree
 from shoal.common.aio.unix_connections import open_unix_streams
 from shoal.common.cluster import advertise
 from shoal.common.cluster.known_managers import save_managers
@@ -227,6 +227,8 @@ class LocalManager:
         await asyncio.to_thread(HostProblems(self._config.run).report_all, OF_STORE, ())
         damaged = DamagedFiles(self._config.state, self._config.run)
         await asyncio.to_thread(damaged.repaired, Path(self._config.state) / "etcd" / "data")
+        for spare in self._config.manager_secrets.glob("*.spare"):  # would bring the keys back
+            await asyncio.to_thread(remove_path, spare)
         await asyncio.to_thread(remove_tree, self._config.manager_secrets)
         remove_unlocked_key(self._config)
         clear_force_new_cluster_request(self._config.state)

@@ -92,7 +92,6 @@ def _delete(container: Container) -> None:
     rootfs.unmount(container.directory / ROOT)
     images_and_subpaths.unmount(container.directory)
     monitor_files.remove(container.directory)
-    remove_tree_if_possible(container.directory / ROOT)  # files without a record count as lost
     remove_tree_if_possible(container.directory)
     remove_tree_if_possible(container.bundle)
 
@@ -103,7 +102,6 @@ def delete_leftovers(directory: Path) -> None:
         rootfs.unmount(directory / ROOT)
         images_and_subpaths.unmount(directory)
     monitor_files.remove(directory)
-    remove_tree_if_possible(directory / ROOT)
     remove_tree_if_possible(directory)
 
 

@@ -11,7 +11,6 @@ from pathlib import Path
 import structlog
 
 from agent.engine import monitor_files, records
-from agent.engine.bundle_preparation import ROOT
 from agent.engine.container import Container, Directories
 from agent.engine.records import Record, State
 from agent.volumes.local_driver import Volumes
@@ -38,7 +37,7 @@ def load_containers(directories: Directories) -> Iterator[tuple[Path, Container 
         directory = directories.containers / name
         try:
             record = _load(directory, directories)
-            if record is None and (name in complete or (directory / ROOT).exists()):
+            if record is None and name in complete:
                 raise directories.files.damaged.mark_lost(directory / records.FILE_NAME)
         except DamagedFile as damage:
             if directory.is_dir():  # else the disk is full or read-only

@@ -383,9 +383,9 @@ class Volumes:
                 raise NotFound(f"get {name}: no such volume")
             self._changes += 1
             self.outdated.pop(name, None)
-            delete_record(directory)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self.directory / f"{_REMOVED}{new_hex_id()}")
+            delete_record(directory)  # not earlier: data without a record counts as damage
             earlier, self._half_removed = self._half_removed, []
         for removed in (directory, *earlier):
             remove_tree_if_possible(removed)

@@ -212,6 +212,7 @@ class ManagedPlugins:
                     raise Conflict(f"plugin {record.name} is enabled: disable it first")
             await self._stop(record)
             layout = Layout(self._settings, record)
+            await self._processes.erase_data(layout)  # data without a record counts as damage
             self.host.files.remove(layout.state / PLUGIN)
             del self._records[record.id]
             self.host.volumes.survey.forget_plugin(record.name)

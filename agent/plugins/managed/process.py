@@ -109,7 +109,11 @@ class PluginProcesses:
     async def erase(self, *directories: Path) -> None:
         """Remove a stopped plugin's directories, but never the contents of mounts in them."""
         for directory in directories:
-            await run_in_dedicated_thread(partial(_erase, directory))
+            await run_in_dedicated_thread(partial(_erase, directory, directory))
+
+    async def erase_data(self, layout: Layout) -> None:
+        """Like `erase`, for only the volume data that a plugin keeps on this host."""
+        await run_in_dedicated_thread(partial(_erase, layout.state, layout.propagated))
 
     def _bundle(self, record: PluginRecord, spec: Mapping[str, Any]) -> Bundle:
         layout = Layout(self.settings, record)
@@ -140,10 +144,11 @@ def _prepare(layout: Layout, layers: Sequence[Path]) -> dict[str, Any]:
     return layout.oci_config()
 
 
-def _erase(directory: Path) -> None:
+def _erase(directory: Path, part: Path) -> None:
+    """Detach all mounts below a directory, and then delete this part of it."""
     # Detach the outermost first, which also detaches inner ones: a path through them might
     # hang.
     while mounted := mount_points_below(directory.resolve()):
         mount_calls.make_private(min(mounted))
         libc.detach_mount(min(mounted))
-    remove_tree(directory)
+    remove_tree(part)

@@ -1,6 +1,7 @@
 """A damaged record deletes nothing, and one that fences counts as its strictest value."""
 
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -70,7 +71,7 @@ def test_cut_container_record_does_not_go_back_to_earlier_state(tmp_path):
 @pytest.mark.parametrize("lost", ["container.json*", "."])
 def test_container_without_record_is_kept_and_strays_are_left_alone(tmp_path, damaged, lost):
     (directory := tmp_path / "containers" / make_record().id).mkdir(parents=True)
-    (incomplete := directory.with_name("a" * 64)).mkdir()
+    (incomplete := directory.with_name("a" * 64)).joinpath("fs").mkdir(parents=True)
     directory.with_name("lost+found").mkdir()
     monitor_files.write(directory)
     if lost == ".":
@@ -93,6 +94,17 @@ def test_lost_volume_is_not_used_empty_until_it_is_created_again(tmp_path, damag
     assert damaged.is_reported(tmp_path / "data")
     assert Path(volumes.ensure("data").mountpoint).is_dir()
     volumes.check_open("data")
+    assert not damaged.problems()
+
+
+def test_crash_during_volume_removal_leaves_no_damage(tmp_path, damaged, monkeypatch):
+    volumes = Volumes(tmp_path, SystemClock())
+    Path(volumes.ensure("data").mountpoint, "file").touch()
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", lambda *_: sys.exit())
+        with pytest.raises(SystemExit):
+            volumes.remove("data")
+    assert [volume.name for volume in Volumes(tmp_path, SystemClock(), damaged)] == ["data"]
     assert not damaged.problems()
 
 
