@@ -148,7 +148,8 @@ def test_repeated_cluster_upgrade_tries_the_build_again(host, laptop, broken) ->
 
 def test_commands_name_the_crash_of_a_build_that_has_served(host, laptop, package) -> None:
     host.run("echo supervisor >/etc/broken; ! shoal restart")
-    assert "Shoal cannot start: broken supervisor" in host.run("! timeout 60 docker ps")
+    said = host.run("! timeout 60 docker ps")
+    assert "Shoal cannot start: RuntimeError: broken supervisor" in said
     host.run("echo manager >/etc/broken; shoal restart")
     host.until("timeout 60 shoal status 2>&1 | grep 'RuntimeError: broken manager'")
     laptop.shoal("cluster", "upgrade", "m1", "--package", package)
