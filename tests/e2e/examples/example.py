@@ -35,16 +35,17 @@ class Example:
         self.folder = folder
         self.name = folder.name
         self.without_power: set[str] = set()
+        self.without_network: set[str] = set()
         self._began = time.monotonic()
 
     @property
     def nodes(self) -> list[str]:
-        """The nodes that have power, managers first."""
-        return sorted(self.cluster.hosts.keys() - self.without_power)
+        """The nodes that have power and a network, managers first."""
+        return sorted(self.cluster.hosts.keys() - self.without_power - self.without_network)
 
     @property
     def manager(self) -> str:
-        return self.nodes[0]
+        return min(self.cluster.hosts.keys() - self.without_power)
 
     def address(self, node: str) -> str:
         return str(self.cluster.hosts[node]["address"])
@@ -137,6 +138,27 @@ class Example:
         self.cluster.sandbox("start", node)
         self.without_power.remove(node)
         self._await_state(node, "Ready")
+
+    @contextmanager
+    def network_cut(self, *nodes: str) -> Iterator[None]:
+        """Disconnect nodes during the block. Their containers keep running.
+
+        The block starts when the managers have noticed, unless a manager is among the nodes.
+        """
+        self.log(f"network cut of {', '.join(nodes)}")
+        for node in nodes:
+            self.cluster.sandbox("link", node, "down")
+        self.without_network.update(nodes)
+        if not any(node.startswith("m") for node in nodes):
+            for node in nodes:
+                self._await_state(node, "Down")
+        yield
+        self.log("the network is back")
+        for node in nodes:
+            self.cluster.sandbox("link", node, "up")
+        self.without_network.difference_update(nodes)
+        for node in nodes:
+            self._await_state(node, "Ready")
 
     def _await_state(self, node: str, state: str) -> None:
         ask = ("node", "inspect", "--format", "{{.Status.State}}", node)

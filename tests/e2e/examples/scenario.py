@@ -16,10 +16,12 @@ class Scenario(ABC):
 
     Attributes:
         service: the key of the service whose node is drained, and later loses its power.
+        cuts_network: that node also loses its network for a while.
         acknowledged: the values that the program has accepted, and must therefore keep.
     """
 
     service: str
+    cuts_network = False
 
     def __init__(self, example: Example) -> None:
         self.example = example
@@ -39,7 +41,8 @@ class Scenario(ABC):
         """Edit the project, deploy it, and check that the change took effect."""
 
     def run(self) -> None:
-        for step in (self.deploy, self.update, self.drain, self.cut_power):
+        cuts = (self.cut_network, self.cut_power) if self.cuts_network else (self.cut_power,)
+        for step in (self.deploy, self.update, self.drain, *cuts):
             step()
             self.check()
             self.example.log(f"{step.__name__}: {len(self.acknowledged)} values are there")
@@ -56,9 +59,20 @@ class Scenario(ABC):
         self.check()
         self.example.activate(node)
 
+    def cut_network(self) -> None:
+        with self.example.network_cut(self.example.node_of(self.service)):
+            self.during_network_cut()
+        self._await_recovery()
+
+    def during_network_cut(self) -> None:  # noqa: B027
+        """Check what must work, or must not happen, while the node is unreachable."""
+
     def cut_power(self) -> None:
         with self.example.power_cut(self.example.node_of(self.service)):
             self.during_power_cut()
+        self._await_recovery()
+
+    def _await_recovery(self) -> None:
         self.example.await_replicas()
         for node in self.example.nodes:
             self.patiently(self.read, node)
