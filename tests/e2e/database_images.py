@@ -24,6 +24,10 @@ MONGODB = "mongo:8"
 SQLITE = "app-with-sqlite:1"
 VALKEY = "valkey/valkey:9"
 _OTHER_PACKAGES = "mariadb-server,redis-server,busybox-static"
+_GALERA_PACKAGES = (
+    "mariadb-server,galera-4,rsync,busybox-static,"
+    "bash,coreutils,grep,sed,mawk,findutils,diffutils,procps,iproute2,lsof"
+)
 
 _BEGINNING = r"""#!/bin/sh -e
 setting() { eval "if [ -n \"\$$1_FILE\" ]; then cat \"\$$1_FILE\"; else echo \"\$$1\"; fi"; }
@@ -65,7 +69,7 @@ _MARIADB = r"""
     if [ ! -d $data/mysql ]; then
         mariadb-install-db --datadir=$data --auth-root-authentication-method=normal \
             --skip-test-db --skip-name-resolve --innodb-log-file-size=8M >/dev/null
-        "$@" --skip-networking &
+        "$@" --skip-networking --wsrep-on=OFF &
         until mariadb -uroot -e 'SELECT 1' >/dev/null 2>&1; do sleep 0.2; done
         root=$(setting MARIADB_ROOT_PASSWORD) health=$(head -c 12 /dev/urandom | md5sum)
         [ -z "$MARIADB_RANDOM_ROOT_PASSWORD" ] || root=$(head -c 12 /dev/urandom | md5sum)
@@ -89,6 +93,10 @@ _MARIADB_HEALTH_CHECK = """#!/bin/sh -e
 busybox nc 127.0.0.1 3306 </dev/null >/dev/null
 exec mariadb --defaults-extra-file=/var/lib/mysql/.health.cnf -e 'SELECT 1'
 """
+_GALERA_HEALTH_CHECK = """#!/bin/sh
+exec mariadb-admin --host=127.0.0.1 ping
+"""
+"""Needs no account: a state transfer replaces a member's accounts with those of the donor."""
 _MYSQL = r"""
     data=/var/lib/mysql
     OWN=$data own_and_drop_root "$@"
@@ -142,6 +150,13 @@ def import_postgres(cluster: Cluster, host: str) -> None:
 def import_mariadb(cluster: Cluster, host: str) -> None:
     changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
     root, scripts = debian_archive(_OTHER_PACKAGES), {"healthcheck.sh": _MARIADB_HEALTH_CHECK}
+    import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
+
+
+def import_galera(cluster: Cluster, host: str) -> None:
+    """Give a host a `MARIADB` that also has Galera, and what its state transfers need."""
+    changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
+    root, scripts = debian_archive(_GALERA_PACKAGES), {"healthcheck.sh": _GALERA_HEALTH_CHECK}
     import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
 
 
