@@ -12,9 +12,9 @@ from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
-from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.view import is_stopped
+from manager.volume_writers import STOP_MARGIN
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict

@@ -136,6 +136,12 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
         new = dict.fromkeys(data_mounts(self.spec).values())
         return [storage for storage in new if storage not in old]
 
+    @property
+    def lost_storage(self) -> set[Storage]:
+        """The named volumes and host paths that an updated service no longer writes to."""
+        old = data_mounts(self.before.spec).values() if self.before is not None else ()
+        return set(old).difference(data_mounts(self.spec).values())
+
 
 class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):
     """A validated deploy plan.

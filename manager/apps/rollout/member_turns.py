@@ -12,9 +12,9 @@ from manager.apps.specs.member_readiness import Presence, Presences, joining_tim
 from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import Trouble
 from manager.member_groups import groups_of_specs
-from manager.orchestration.scheduler.volume_claims import has_started
 from manager.serving import is_on_down_node
 from manager.view import View
+from manager.volume_writers import has_started
 from shoal.common.clock import Clock
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.formats.wording import first_names

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from manager.apps.plan.canary.live_changes import (
     deferred_services,
     is_undone_by_abort,
+    storage_givers,
     with_dependencies,
 )
 from manager.apps.plan.planner import Action
@@ -66,7 +67,7 @@ class ServiceGroup:
                 await service.advance(self.services, budget)
             elif self._awaits_promotion(name):
                 service.show("Waiting", "for the canary to be promoted")
-            elif not self._awaits_removals(service):
+            elif not (self._awaits_removals(service) or self._awaits_storage(service)):
                 await service.advance(self.services, budget)
         self._give_up_failed_hold()
         phases = [service.phase for service in services]
@@ -84,7 +85,7 @@ class ServiceGroup:
         return name in self._deferred and any(held.awaits_canary for held in self._holding)
 
     def _awaits_removals(self, service: ServiceRollout) -> bool:
-        """A renamed service must not open its volumes while the old service is running."""
+        """A renamed service needs the ports, the room and the volumes of the old one."""
         step = service.step
         kept = step.before if step.action is Action.KEEP and self._is_urgent else None
         runs_already = kept is not None and not is_stopped(self._view, kept)
@@ -92,6 +93,24 @@ class ServiceGroup:
             other.is_removal and not (other.progress.done or self._awaits_promotion(name))
             for name, other in self.services.items()
         )
+
+    def _awaits_storage(self, service: ServiceRollout) -> bool:
+        """A service gets another one's data only after that one's update has succeeded.
+
+        A rollback of the other one would leave both with it.
+        """
+        steps = {name: other.step for name, other in self.services.items()}
+        for name in storage_givers(steps, service.step):
+            if service.step.spec.name in with_dependencies(steps, [name]):
+                continue  # the scheduler keeps two that swap their volumes apart
+            giver = self.services[name]
+            if giver.progress.failed:
+                service.skip(f"{giver.name} still has the data that it was to get")
+                return True
+            if not giver.progress.done:
+                service.show("Waiting", f"for {giver.name} to give up its data")
+                return True
+        return False
 
     def _give_up_failed_hold(self) -> None:
         """Once a held service has failed, skip what waits for it and undo its dependencies."""

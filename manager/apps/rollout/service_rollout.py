@@ -25,13 +25,13 @@ from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
-from manager.orchestration.orchestrator.restart import STOP_MARGIN
 from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
 from manager.sidecars import is_healthy
 from manager.view import View, is_stopped
+from manager.volume_writers import STOP_MARGIN
 from shoal.common.clock import Clock
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once

@@ -33,6 +33,7 @@ from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
+from manager.volume_writers import awaits_grace_period
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
 from shoal.model.ids import NetworkID, TaskID
@@ -185,6 +186,11 @@ class ServiceWatch:
         blocked = self.tasks.blocked
         if not self._timeout and self._awaits_reboot(view):
             self._progress_at = now  # the node returns, or counts as lost
+            return None
+        if not self._timeout and any(
+            awaits_grace_period(view, task, now) for task in self.tasks.coming
+        ):
+            self._progress_at = now
             return None
         if self.tasks.lacks_nodes:
             return Trouble(NO_NODE) if waited >= (self._timeout or NO_ROOM_WAIT) else None

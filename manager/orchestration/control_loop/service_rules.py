@@ -12,7 +12,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.changes import Event
-from shoal.model.defaults import is_global, is_job
+from shoal.model.defaults import is_global, is_job, mounts_in
 from shoal.model.objects import (
     Cluster,
     Node,
@@ -126,6 +126,22 @@ def tasks_or_their_node(event: Event, view: View) -> Iterable[str]:
             return ()
         return dict.fromkeys(t.service_id for t in view.tasks_of_node(event.object.id))
     return service_or_tasks(event, view)
+
+
+@on_change_of(Service, Task, Node)
+def held_tasks(event: Event, view: View) -> Iterable[str]:
+    """Wake as `tasks_or_their_node`, and the services that may wait for another's mounts."""
+    changed = event.object
+    if isinstance(changed, Task):
+        writers = [changed] if task_changed(event) else []
+    else:
+        writers = (
+            list(view.tasks_of_service(changed.id)) if isinstance(changed, Service) else []
+        )
+    nodes = dict.fromkeys(t.node_id for t in writers if t.node_id and mounts_in(t.service_spec))
+    neighbours = (task for node in nodes for task in view.tasks_of_node(node))
+    held = (task.service_id for task in neighbours if task.desired_state is TaskState.READY)
+    return (*tasks_or_their_node(event, view), *held)
 
 
 @on_change_of(Service, Task, Node)

@@ -199,7 +199,7 @@ TABLE: tuple[Row, ...] = (
     ),
     Row(
         "start",
-        service_rules.tasks_or_their_node,
+        service_rules.held_tasks,
         service_rules.all_services,
         restart.decide,
         UPDATE_MESSAGE,

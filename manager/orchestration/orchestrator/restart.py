@@ -2,7 +2,8 @@
 
 Each service mode calls `heal` for every slot that it keeps. `decide` starts held (READY) tasks
 once their restart delay is over and the task that they replace has stopped. The old task gets
-its stop grace period, unless its node is down.
+its stop grace period, unless its node is down. If it writes to the new task's data, it gets all
+the time that it takes.
 """
 
 from collections.abc import Sequence
@@ -42,16 +43,13 @@ from manager.serving import IMAGE_FIRST, kept_predecessor
 from manager.sidecars import why_owner_is_gone
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
+from manager.volume_writers import STOP_MARGIN, former_writer, inherits_data
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import longest_stop_time, moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState, ended_with_host
 
-STOP_MARGIN = timedelta(seconds=45)
-"""Extra time for a task to end beyond its stop grace period: for connection draining, for
-SIGKILL to take effect, and for a busy agent to report the exit.
-"""
 TOO_MANY = "one task too many in its slot"
 
 
@@ -263,7 +261,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for task in view.tasks_of_service(service):
         if task.desired_state is not TaskState.READY:
             continue
-        if not task.ended and kept_predecessor(view, task) is not None:
+        if not task.ended and (kept_predecessor(view, task) or _awaits_writer(view, task)):
             continue
         due = _earliest_start(view, task, now)
         if due <= now:
@@ -273,6 +271,17 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if not groups and not wakes:
         return NOTHING
     return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
+
+
+def _awaits_writer(view: View, task: Task) -> bool:
+    """Whether a task that this one replaces may still write to its data on its node."""
+    node = view.node(task.node_id) if task.node_id is not None else None
+    if node is None or task.status.state < TaskState.ASSIGNED:
+        return False  # the scheduler waits
+    before = view.task(task.replaces) if task.replaces is not None else None
+    if before is not None and stopping(before) and inherits_data(view, task, before):
+        return True
+    return former_writer(view, task, node) is not None
 
 
 def _earliest_start(view: View, task: Task, now: datetime) -> datetime:

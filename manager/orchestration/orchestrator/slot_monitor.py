@@ -16,6 +16,7 @@ from manager.orchestration.orchestrator.slots import (
 from manager.serving import awaits_successor
 from manager.start_failures import is_blamed_on_node
 from manager.view import View
+from manager.volume_writers import awaits_grace_period
 from shoal.model.defaults import UpdateRule, longest_stop_time
 from shoal.model.ids import TaskID
 from shoal.model.objects import EPOCH, Task, UpdatedSlot, UpdateProgress
@@ -61,9 +62,13 @@ class SlotMonitor:
         return not task.wanted or awaits_successor(self._view, task)
 
     def _by_own_clock(self, slot: UpdatedSlot) -> UpdatedSlot:
-        """Restart a slot's times if they are in the future, or were used up by a reboot."""
+        """Restart a slot's times if they are in the future, or others have used them up."""
         task = self._view.task(slot.task)
-        is_excused = task is not None and awaits_reboot(task) and self._now >= self._due(slot)
+        is_excused = (
+            task is not None
+            and self._now >= self._due(slot)
+            and (awaits_reboot(task) or awaits_grace_period(self._view, task, self._now))
+        )
         if not is_excused and not is_in_future(slot.settled_at or slot.begun_at, self._now):
             return slot
         settled = None if slot.settled_at is None else self._now

@@ -11,9 +11,10 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.outdated_copies import recording
-from manager.orchestration.scheduler.volume_claims import awaited_volumes, has_started
+from manager.orchestration.scheduler.volume_claims import awaited_volumes
 from manager.orchestration.scheduler.volume_nodes import details_of
 from manager.view import View, has_one_pinned_replica
+from manager.volume_writers import has_started
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, ServiceID

@@ -14,16 +14,17 @@ from msgspec.structs import replace
 
 from manager.orchestration.scheduler.outdated_copies import left_behind, recording
 from manager.view import View
+from manager.volume_writers import has_started
 from shoal.model import shoal_labels
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import Node, Service
 from shoal.model.plugins import SHARED, reported, short_name
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import IsShared, is_named_by_node, volumes_of_task
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
@@ -137,14 +138,6 @@ def shared_plugins(view: View) -> IsShared:
     return cache(
         lambda name: any(short_name(name) in reported(n, SHARED) for n in view.nodes())
     )
-
-
-def has_started(task: Task) -> bool:
-    """Whether the task may have written to its volumes."""
-    state = task.status.state
-    if state in (TaskState.SHUTDOWN, TaskState.ORPHANED):
-        return task.status.container is not None
-    return TaskState.STARTING <= state <= TaskState.FAILED
 
 
 def report_of(view: View, node: NodeID) -> VolumeReport:

@@ -35,6 +35,7 @@ from manager.orchestration.scheduler.volume_claims import (
 )
 from manager.orchestration.scheduler.volume_holds import anonymous_volumes, why_held
 from manager.view import View, adopted_volumes, is_shutting_down
+from manager.volume_writers import former_writer
 from shoal.model.host_paths import host_paths
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
@@ -263,7 +264,7 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
     """Return a wait reason if a copy or an earlier task still uses the volumes.
 
     The orchestrator only waits for the task being replaced. This also covers tasks on a node
-    that was down, in a scaled-away slot, or of a removed service with the same name.
+    that was down, in a scaled-away slot, or of a service that has given the volumes up.
     """
     if held := why_held(view, task, node) or why_unavailable(view, task, node):
         return held
@@ -287,7 +288,9 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
             return f"waits for task {other.id} to stop using volume {min(shared)}"
         if other.slot == task.slot and (both := paths & host_paths(other.service_spec).keys()):
             return f"waits for task {other.id} to stop using host path {min(both)}"
-    return None
+    host = view.node(node)
+    writer = former_writer(view, task, host) if host is not None else None
+    return writer.wait_reason if writer is not None else None
 
 
 def current_spec(view: View, task: Task) -> ServiceSpec:

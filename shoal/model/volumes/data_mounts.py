@@ -72,11 +72,12 @@ def data_mounts(
     return anonymous | {
         posixpath.normpath(mount.target): storage
         for mount in container.mounts
-        if (read_only or not mount.read_only) and (storage := _storage(mount)) is not None
+        if (read_only or not mount.read_only) and (storage := storage_of(mount)) is not None
     }
 
 
-def _storage(mount: Mount) -> Storage | None:
+def storage_of(mount: Mount) -> Storage | None:
+    """Return the files behind a mount; None if they are temporary or part of the system."""
     if mount.type == "bind" and is_data_path(mount.source):
         return Storage("bind", posixpath.normpath(mount.source))
     if (

@@ -17,14 +17,25 @@ from shoal.model.volumes.data_mounts import data_mounts
 
 
 def with_dependencies(steps: Mapping[str, ServiceStep], names: Iterable[str]) -> set[str]:
-    """Return these services and all that they depend on."""
+    """Return these services and all that they depend on, or get data from."""
     found: set[str] = set()
     waiting = list(names)
     while waiting:
         if (name := waiting.pop()) not in found:
             found.add(name)
             waiting += [other.service for other in steps[name].depends_on]
+            waiting += storage_givers(steps, steps[name])
     return found
+
+
+def storage_givers(steps: Mapping[str, ServiceStep], step: ServiceStep) -> list[str]:
+    """Return the services whose updates give up a volume or host path that a step adds."""
+    needed = step.new_storage
+    return [
+        name
+        for name, other in (steps.items() if needed else ())
+        if not other.lost_storage.isdisjoint(needed)
+    ]
 
 
 def deferred_services(steps: Mapping[str, ServiceStep], needed: set[str]) -> set[str]:

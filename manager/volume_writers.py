@@ -1,0 +1,147 @@
+"""Finds the task that a new one replaces as the writer of a node's files. Pure.
+
+The scheduler assigns no task, and the orchestrator starts no prepared one, while there is one.
+"""
+
+import posixpath
+from collections.abc import Iterable
+from datetime import datetime, timedelta
+from typing import NamedTuple
+
+from manager.view import View, adopted_volumes
+from shoal.model.defaults import longest_stop_time, mounts_in, update_rule
+from shoal.model.host_paths import is_within
+from shoal.model.objects import Node, Task
+from shoal.model.shoal_labels import OVERLAP, is_on
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState, UpdateOrder
+from shoal.model.task_context import context_of
+from shoal.model.template import expand
+from shoal.model.volumes.data_mounts import Storage, data_mounts, storage_of
+
+STOP_MARGIN = timedelta(seconds=45)
+"""Extra time for a task to end beyond its stop grace period: for connection draining, for
+SIGKILL to take effect, and for a busy agent to report the exit.
+"""
+
+
+class FormerWriter(NamedTuple):
+    """A task that may still write to a storage that its service has given up."""
+
+    task: Task
+    storage: Storage
+
+    @property
+    def wait_reason(self) -> str:
+        return (
+            f"waits for task {self.task.id} of service {self.task.service_spec.name} to stop"
+            f" using {self.storage.description}"
+        )
+
+
+def former_writer(view: View, task: Task, node: Node) -> FormerWriter | None:
+    """Return a task of another service that must end before this one starts on the node.
+
+    There is none if the task's own service already uses the files: the two have shared them.
+    """
+    service = view.service(task.service_id)
+    if service is None or is_on(service.spec.labels, OVERLAP):
+        return None
+    needed = _written(task, task.service_spec, node)
+    for other in view.tasks_of_node(node.id) if needed else ():
+        if other.service_id == service.id or not _may_run(other):
+            continue
+        for storage in _given_up(view, other, node, service.created_at):
+            if _overlaps(storage, needed) and not _is_in_use(view, task, storage, node):
+                return FormerWriter(other, storage)
+    return None
+
+
+def awaits_grace_period(view: View, task: Task, now: datetime) -> bool:
+    """Whether a task waits for a former writer that is still within its grace period."""
+    for old in _stopping_writers(view, task):
+        waited = now - old.updated_at - view.stalled_since(old.updated_at)
+        if waited < longest_stop_time(old.service_spec) + STOP_MARGIN:
+            return True
+    return False
+
+
+def inherits_data(view: View, task: Task, before: Task) -> bool:
+    """Whether a task will open files on its node that its predecessor writes."""
+    if task.node_id != before.node_id:
+        return False
+    old = data_mounts(before.service_spec).values()
+    return bool(adopted_volumes(view, view.service(task.service_id))) or any(
+        _overlaps(storage, old) for storage in data_mounts(task.service_spec).values()
+    )
+
+
+def has_started(task: Task) -> bool:
+    """Whether the task may have written to its volumes."""
+    state = task.status.state
+    if state in (TaskState.SHUTDOWN, TaskState.ORPHANED):
+        return task.status.container is not None
+    return TaskState.STARTING <= state <= TaskState.FAILED
+
+
+def _stopping_writers(view: View, task: Task) -> list[Task]:
+    if task.status.state > TaskState.READY or not mounts_in(task.service_spec):
+        return []
+    nodes = [view.node(task.node_id)] if task.node_id is not None else view.nodes()
+    found = (former_writer(view, task, node) for node in nodes if node is not None)
+    return [writer.task for writer in found if writer and not writer.task.wanted]
+
+
+def _may_run(task: Task) -> bool:
+    """Whether its container runs, or may start without a further decision."""
+    is_assigned = task.status.state >= TaskState.ASSIGNED and not task.ended
+    return is_assigned and task.desired_state is not TaskState.READY
+
+
+def _given_up(view: View, task: Task, node: Node, rival_created_at: datetime) -> list[Storage]:
+    """Return what a task writes, but its service no longer does.
+
+    A service without replicas has given its files up only to services that were created later.
+    """
+    service = view.service(task.service_id)
+    if service is None or (
+        task.desired_state is TaskState.REMOVE
+        and task.updated_at <= rival_created_at
+        and not any(other.wanted for other in view.tasks_of_service(service.id))
+    ):
+        return _written(task, task.service_spec, node)
+    starts_first = update_rule(task.service_spec).order is UpdateOrder.START_FIRST
+    if starts_first or task.spec_version == service.spec_version:
+        return []
+    kept = _written(task, service.spec, node)
+    return [s for s in _written(task, task.service_spec, node) if not _overlaps(s, kept)]
+
+
+def _is_in_use(view: View, task: Task, storage: Storage, node: Node) -> bool:
+    """Whether the task's predecessor or a running replica has opened a storage on the node."""
+    return any(
+        _overlaps(storage, _written(other, other.service_spec, node))
+        for other in view.tasks_of_service(task.service_id)
+        if other.node_id == node.id and has_started(other)
+        if not other.ended or other.id == task.replaces
+    )
+
+
+def _written(task: Task, spec: ServiceSpec, node: Node) -> list[Storage]:
+    """Return a spec's writable mounts, with the names that they have for a task on a node."""
+    found = (storage_of(mount) for mount in mounts_in(spec) if not mount.read_only)
+    return [
+        storage._replace(source=expand(storage.source, context_of(task, node)))
+        for storage in found
+        if storage is not None
+    ]
+
+
+def _overlaps(storage: Storage, others: Iterable[Storage]) -> bool:
+    own = _path(storage)
+    return any(is_within(own, path) or is_within(path, own) for path in map(_path, others))
+
+
+def _path(storage: Storage) -> str:
+    """A volume's path is relative, so it is never within a host path."""
+    return posixpath.normpath(posixpath.join(storage.source, storage.subpath))
