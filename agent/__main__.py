@@ -46,7 +46,7 @@ from agent.disk.state_files import StateFiles
 from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.container_shares import watch_container_shares
 from agent.engine.engine import Engine, EngineSettings
-from agent.engine.grace_periods import grace_at_shutdown
+from agent.engine.grace_periods import grace_at_shutdown, spare_seconds
 from agent.floating_ip.controller import await_handover
 from agent.git.leftovers import remove_git_jobs
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
@@ -79,7 +79,7 @@ from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.stalls import watching_stalls
-from shoal.common.clock import Clock, SystemClock
+from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.common.cluster.vital_files import repair_vital_files
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -97,6 +97,7 @@ from shoal.common.host.supervisor_messages import (
 from shoal.common.linux.background_work import ranking_work_below
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.model.errors import ClusterError
+from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
 
 _log = structlog.get_logger(__name__)
 
@@ -219,7 +220,7 @@ async def _serve(
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
     stop = partial(_stop_containers, engine, replication, supervisor, running["membership"])
-    return partial(_shut_down, nodes, membership, stop)
+    return partial(_shut_down, nodes, membership, engine, supervisor, stop)
 
 
 def _state_files(config: AgentConfig) -> StateFiles:
@@ -398,14 +399,37 @@ def _start_background(
 
 
 async def _shut_down(
-    nodes: ClusterAgentFactory, membership: HostCluster, stop: Callable[[], Awaitable[None]]
+    nodes: ClusterAgentFactory,
+    membership: HostCluster,
+    engine: Engine,
+    supervisor: SupervisorClient | None,
+    stop: Callable[[float], Awaitable[None]],
 ) -> None:
-    """Let the managers move this node's tasks, then stop what is left."""
+    """Let the managers move this node's tasks, then stop what is left.
+
+    The session stays open for tasks in their grace period: without it the node would count as
+    down, and their replacements and replicated volumes would not wait for them.
+    """
     nodes.machine.is_shutting_down = True
-    if membership.agent is not None and not membership.removed:
-        await membership.agent.wait_for_moves()
+    limit = MAX_STOP_CONTAINERS_SECONDS
+    if (agent := membership.agent) is not None and not membership.removed:
+        if not await agent.wait_for_moves() and (spare := spare_seconds(engine.registry)):
+            await _ask_for_time(
+                supervisor, spare + STOP_CONTAINERS_SECONDS + _AFTER_GRACE_SECONDS
+            )
+            began = monotonic()
+            await agent.wait_for_moves(spare)
+            limit -= min(spare, monotonic() - began)
         await await_handover(nodes.floating)
-    await stop()
+    await stop(limit)
+
+
+async def _ask_for_time(supervisor: SupervisorClient | None, seconds: float) -> None:
+    if supervisor is not None:
+        try:
+            await supervisor.need_time(seconds)
+        except ClusterError as error:
+            _log.warning("shutdown may not wait for containers", reason=str(error))
 
 
 async def _stop_containers(
@@ -413,24 +437,20 @@ async def _stop_containers(
     replication: HostReplication,
     supervisor: SupervisorClient | None,
     membership: "asyncio.Task[None]",
+    limit: float,
 ) -> None:
-    """Close the session; stop containers, then volumes."""
+    """Close the session; stop containers within `limit` seconds, then volumes."""
     membership.cancel()
-    graces = (
-        grace_at_shutdown(container) for container in engine.registry if container.state.running
-    )
+    graces = (grace_at_shutdown(c, limit) for c in engine.registry if c.state.running)
     grace = max(graces, default=0)
     for_volumes = _VOLUME_SECONDS if replication.report().copies else 0
     seconds = max(STOP_CONTAINERS_SECONDS, grace + _AFTER_GRACE_SECONDS + for_volumes)
     _exit_after(seconds + _END_SECONDS)
-    if supervisor is not None and seconds > STOP_CONTAINERS_SECONDS:
-        try:
-            await supervisor.need_time(seconds)
-        except ClusterError as error:
-            _log.warning("shutdown may not wait for containers", reason=str(error))
+    if seconds > STOP_CONTAINERS_SECONDS:
+        await _ask_for_time(supervisor, seconds)
     await asyncio.wait([membership], timeout=_END_SECONDS / 2)
     async with asyncio.TaskGroup() as group:
-        stopped = group.create_task(engine.stop_for_shutdown(), name="stop containers")
+        stopped = group.create_task(engine.stop_for_shutdown(limit), name="stop containers")
         # A container that writes to a stalled volume cannot die until the volume is stopped.
         await asyncio.wait([stopped], timeout=grace + _AFTER_GRACE_SECONDS / 4)
         await replication.shut_down(_VOLUME_SECONDS)

@@ -36,7 +36,7 @@ from shoal.model.errors import (
 from shoal.model.ids import ClusterID, NodeID
 from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport
-from shoal.model.shutdowns import MachineReport
+from shoal.model.shutdowns import MOVE_SECONDS, MachineReport
 from shoal.model.volumes.locations import HostVolumes
 
 _log = structlog.get_logger(__name__)
@@ -235,11 +235,14 @@ class ClusterAgent:
         if self._session is not None:
             self._session.wake()
 
-    async def wait_for_moves(self) -> None:
-        """Report the shutdown that `machine` now describes, and wait until tasks have moved."""
+    async def wait_for_moves(self, seconds: float = MOVE_SECONDS) -> bool:
+        """Report the shutdown that `machine` now describes, and wait until tasks have moved.
+
+        Returns False if the time is up.
+        """
         self.description_changed()
-        _log.info("the machine shuts down: waiting for tasks to move")
-        _log.info("waiting no longer", reason=await self._shutdown.wait())
+        _log.info("the machine shuts down: waiting for tasks to move", seconds=seconds)
+        return await self._shutdown.wait(seconds)
 
     async def restore(self) -> None:
         """Load mesh, ports and tasks from the journal. Call before adopting containers."""

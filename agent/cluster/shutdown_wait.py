@@ -2,9 +2,12 @@
 
 import asyncio
 
+import structlog
+
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import monotonic
-from shoal.model.shutdowns import MOVE_SECONDS
+
+_log = structlog.get_logger(__name__)
 
 SILENCE_SECONDS = 4.0
 """The wait ends if no manager with a quorum answers for this long. An election is shorter."""
@@ -33,16 +36,21 @@ class ShutdownWait:
         self._may_stop, self._answered_at = may_stop, monotonic()
         self._changed.set()
 
-    async def wait(self) -> str:
-        """Return when the containers may stop, with the reason."""
-        limit = monotonic() + MOVE_SECONDS
+    async def wait(self, at_most: float) -> bool:
+        """Return when the containers may stop; False if the managers still ask for time."""
+        limit = monotonic() + at_most
         heard_at = monotonic() if self._is_connected else self._lost_at
         while not self._may_stop:
             if self._is_connected and not self._gets_answers:
-                return "the manager's version moves no tasks"
+                return _ending("the manager's version moves no tasks")
             silent_at = max(heard_at, self._answered_at) + SILENCE_SECONDS
             if (seconds := min(limit, silent_at) - monotonic()) <= 0:
-                return "the time is up" if limit <= silent_at else "no manager has a quorum"
+                return silent_at < limit and _ending("no manager has a quorum")
             self._changed.clear()
             await wait_for_event(self._changed, seconds)
-        return "the managers have released this node"
+        return _ending("the managers have released this node")
+
+
+def _ending(reason: str) -> bool:
+    _log.info("waiting no longer", reason=reason)
+    return True

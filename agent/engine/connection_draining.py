@@ -44,11 +44,12 @@ async def stop(
     A `routed` task first waits for all of them: the ingress closes its idle connections, and
     holds new requests meanwhile.
     """
-    deadline = monotonic() + grace_period(container) * DRAIN_FRACTION
-    if routed:
-        await wait_for_connections(container, min(deadline, monotonic() + _PAUSE_SECONDS))
-    await wait_for_connections(container, deadline, others_serve)
-    await pre_stop()
+    if container.state.stop is None:  # else all this has preceded its stop signal
+        deadline = monotonic() + grace_period(container) * DRAIN_FRACTION
+        if routed:
+            await wait_for_connections(container, min(deadline, monotonic() + _PAUSE_SECONDS))
+        await wait_for_connections(container, deadline, others_serve)
+        await pre_stop()
     with delivering_after_exit(container):
         await lifecycle.stop(container)
 

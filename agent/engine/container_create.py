@@ -13,6 +13,7 @@ from agent.engine import image_defaults, monitor_files, records, shared_namespac
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container, Directories
 from agent.engine.container_index import Registry
+from agent.engine.grace_periods import grace_warnings
 from agent.engine.limits import Machine, without_unsupported
 from agent.engine.log_settings import with_log_defaults
 from agent.engine.mounts import requests
@@ -137,7 +138,7 @@ class ContainerCreator:
         self._registry.add(container)
         self._mount_points.release_claims(container_id)
         warnings += _warnings(request.host_config, image, self._host_features.machine)
-        return container, left_out + warnings
+        return container, left_out + warnings + grace_warnings(config.stop_timeout)
 
     async def _wait_for_turn(self) -> None:
         """Let the event loop run between creations, so that the first of many start at once."""

@@ -228,10 +228,10 @@ class Engine:
         """Close the engine. Containers keep running."""
         await self._stack.__aexit__(kind, error, trace)
 
-    async def stop_for_shutdown(self) -> None:
-        """Stop all containers because the host is shutting down."""
+    async def stop_for_shutdown(self, limit: float) -> None:
+        """Stop all containers within `limit` seconds, because the host is shutting down."""
         self.network_endpoints.cluster = None  # no manager can release addresses any more
-        await self.lifecycle.stop_for_shutdown(self.registry)
+        await self.lifecycle.stop_for_shutdown(self.registry, limit)
 
     # -- the start of the agent ---------------------------------------------------------------
 

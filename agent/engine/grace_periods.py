@@ -1,10 +1,13 @@
 """The time between a container's stop signal and SIGKILL."""
 
+import math
+from collections.abc import Iterable
+
 from agent.engine.container import Container
-from shoal.common.host.supervisor_messages import (
-    MAX_STOP_CONTAINERS_SECONDS,
-    STOP_CONTAINERS_SECONDS,
-)
+from shoal.common.clock import monotonic
+from shoal.common.host.supervisor_messages import STOP_CONTAINERS_SECONDS
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
+from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS, SHUTDOWN_LIMIT
 
 DEFAULT_GRACE_PERIOD = 10
 
@@ -15,9 +18,40 @@ def grace_period(container: Container) -> int:
     return DEFAULT_GRACE_PERIOD if requested is None else requested
 
 
-def grace_at_shutdown(container: Container) -> int:
-    """Return the grace period, capped at what a host shutdown can wait."""
-    grace = grace_period(container)
-    return int(
-        STOP_CONTAINERS_SECONDS if grace < 0 else min(grace, MAX_STOP_CONTAINERS_SECONDS)
-    )
+def grace_left(container: Container) -> float:
+    """Return the rest of the grace period: all of it before the stop signal."""
+    stop = container.state.stop
+    seconds = grace_period(container) if stop is None else stop.seconds
+    if seconds < 0:
+        return math.inf
+    return seconds if stop is None else max(0.0, stop.signalled_at + seconds - monotonic())
+
+
+def grace_at_shutdown(container: Container, limit: float) -> float:
+    """Return the rest of the grace period, if the host's shutdown can wait for `limit`."""
+    left = grace_left(container)
+    return min(STOP_CONTAINERS_SECONDS if left == math.inf else left, limit)
+
+
+def grace_warnings(stop_timeout: int | None) -> list[str]:
+    """Return a warning for a new container's period, if a host's shutdown would cut it."""
+    if stop_timeout == -1:
+        seconds = STOP_CONTAINERS_SECONDS
+        return [f"Without a stop timeout, a host's shutdown waits {seconds:.0f} s for it"]
+    if (stop_timeout or 0) > MAX_STOP_CONTAINERS_SECONDS:
+        return [f"The stop timeout does not always hold: {SHUTDOWN_LIMIT}"]
+    return []
+
+
+def spare_seconds(containers: Iterable[Container]) -> float:
+    """Return how much longer a shutdown can wait for the tasks that are already stopping.
+
+    The containers that have no signal yet need their periods afterwards. The ingress does not
+    count: its period is for WebSockets, which never hold up a shutdown.
+    """
+    running = [c for c in containers if c.state.running and c.service_name != PROXY_SERVICE]
+    if not any(c.record.owner and (c.task_over or c.state.stop) for c in running):
+        return 0.0
+    limit = MAX_STOP_CONTAINERS_SECONDS
+    later = (grace_at_shutdown(c, limit) for c in running if c.state.stop is None)
+    return limit - max(later, default=0.0)

@@ -3,10 +3,15 @@
 `_supervise` follows each running container: it waits for the exit, cleans up, and applies the
 restart policy. A user's stop or kill only sets flags and sends signals, and leaves the rest to
 that coroutine.
+
+A run gets one stop signal. The record has its time, so every later stop, also that of the next
+agent, only waits for the rest of the grace period. A stop with its own timeout or signal is the
+exception, as in Docker.
 """
 
 import asyncio
 import contextlib
+import math
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import timedelta
@@ -19,13 +24,14 @@ from agent.engine.container import Container
 from agent.engine.container_remove import ContainerRemover
 from agent.engine.container_start import ContainerStarter
 from agent.engine.events import EventBus
-from agent.engine.grace_periods import grace_at_shutdown, grace_period
+from agent.engine.grace_periods import grace_at_shutdown, grace_left, grace_period
 from agent.engine.health.health_check import ended_health
+from agent.engine.records import Stop
 from agent.runtime.runtime import Exit, Runtime
 from agent.volumes.sources import ServerMountFailed
 from shoal.common.aio.background import TaskOwner
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock
+from shoal.common.clock import Clock, monotonic
 from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable
 from shoal.model.formats import signals
 from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
@@ -57,6 +63,7 @@ class Lifecycle(TaskOwner):
         self._events = events
         self._clock = clock
         self._shutting_down = False
+        self._signalled_earlier: set[str] = set()  # by an agent before 0.5, which kept no time
 
     # -- commands of users -------------------------------------------------------------------
 
@@ -103,10 +110,13 @@ class Lifecycle(TaskOwner):
         await _wait_for_start(container)
         if not self._mark_stopped(container):
             return False
-        signum = signals.parse(signal or container.record.config.stop_signal)
-        await self._terminate(
-            container, signum, grace_period(container) if seconds is None else seconds
-        )
+        if seconds is None and not signal:
+            await self._stop_once(container)
+        else:
+            signum = signals.parse(signal or container.record.config.stop_signal)
+            await self._terminate(
+                container, signum, grace_period(container) if seconds is None else seconds
+            )
         self.publish(container, "stop")
         return True
 
@@ -187,8 +197,8 @@ class Lifecycle(TaskOwner):
             container.cancel_restart.set()
         return True
 
-    async def stop_for_shutdown(self, containers: Iterable[Container]) -> None:
-        """Stop all running containers, each within its `grace_at_shutdown`.
+    async def stop_for_shutdown(self, containers: Iterable[Container], limit: float) -> None:
+        """Stop all running containers, each within its grace period, and `limit` seconds.
 
         They do not count as stopped by a user, so their restart policies apply after the boot.
         """
@@ -196,16 +206,14 @@ class Lifecycle(TaskOwner):
         async with asyncio.TaskGroup() as group:
             for container in containers:
                 if container.state.running:
-                    group.create_task(self._stop_before_shutdown(container))
+                    seconds = grace_at_shutdown(container, limit)
+                    group.create_task(self._stop_unattended(container, seconds))
 
-    async def _stop_before_shutdown(self, container: Container) -> None:
-        signum = signals.parse(container.record.config.stop_signal)
+    async def _stop_unattended(self, container: Container, limit: float = math.inf) -> None:
         try:
-            await self._terminate(container, signum, grace_at_shutdown(container))
+            await self._stop_once(container, limit)
         except ClusterError as error:
-            _log.warning(
-                "not stopped before shutdown", container=container.id, reason=str(error)
-            )
+            _log.warning("container not stopped", container=container.id, reason=str(error))
 
     async def interrupt(self, container: Container, error: str, *, kill: bool) -> None:
         """End a container's run with `error`, and wait for its clean-up.
@@ -216,22 +224,40 @@ class Lifecycle(TaskOwner):
             if not container.state.running:
                 return
             container.interrupted_by = error
-        signum = signals.KILL if kill else signals.parse(container.record.config.stop_signal)
-        await self._terminate(container, signum, 0 if kill else grace_period(container))
+        if kill:
+            await self._terminate(container, signals.KILL, 0)
+        else:
+            await self._stop_once(container)
+
+    async def _stop_once(self, container: Container, limit: float = math.inf) -> None:
+        """Send the stop signal unless this run has had it, and wait out the grace period."""
+        has_signal = container.state.stop or container.id in self._signalled_earlier
+        signum = None if has_signal else signals.parse(container.record.config.stop_signal)
+        _note_stop(container, grace_period(container))
+        await self._await_end(container, signum, min(grace_left(container), limit))
 
     async def _terminate(self, container: Container, signum: int, seconds: int) -> None:
+        """Send a signal, also a second one, and SIGKILL after `seconds`; -1 for never."""
+        if signum != signals.KILL:
+            _note_stop(container, seconds)
+        await self._await_end(container, signum, math.inf if seconds < 0 else seconds)
+
+    async def _await_end(
+        self, container: Container, signum: int | None, seconds: float
+    ) -> None:
         with container.exit_waiter() as ended:
             while container.state.status == "restarting":
                 await container.next_change()
             if not container.state.running:
                 return
             with contextlib.suppress(*_ALREADY_ENDED):
-                await self._runtime.kill(container.id, signum)
-                self.publish(container, "kill", signal=str(signum))
+                if signum is not None:
+                    await self._runtime.kill(container.id, signum)
+                    self.publish(container, "kill", signal=str(signum))
                 if container.state.status == "paused":
                     await self._runtime.resume(container.id)
             try:
-                async with asyncio.timeout(None if seconds < 0 else seconds):
+                async with asyncio.timeout(None if seconds == math.inf else seconds):
                     await asyncio.shield(ended)
                     return
             except TimeoutError:
@@ -287,6 +313,7 @@ class Lifecycle(TaskOwner):
             restart_policy.next_delay(container.backoff, ran) if restarts else None
         )
         container.cancel_restart.clear()
+        self._signalled_earlier.discard(container.id)
         container.change_state(
             status="restarting" if restarts else "exited",
             pid=0,
@@ -294,6 +321,7 @@ class Lifecycle(TaskOwner):
             oom_killed=ended.oom_killed,
             survived_oom=ended.survived_oom,
             finished_at=finished,
+            stop=None,
             error=ENDED_BY_SHUTDOWN if self._shutting_down else error,
         )
         self._publish_volumes(container, "unmount")
@@ -426,6 +454,10 @@ class Lifecycle(TaskOwner):
                 if not before.running:  # the earlier agent died before it recorded the start
                     container.change_state(started_at=self._clock.now())
                 self._start_supervision(container)
+                if before.stop is not None:
+                    self._start_task(self._stop_unattended(container), f"stop {container.id}")
+                elif container.record.owner and container.record.stopped_by_hand:
+                    self._signalled_earlier.add(container.id)
                 return
             delay = None
             if before.running or ended is not None:
@@ -475,6 +507,12 @@ class Lifecycle(TaskOwner):
         self._events.publish(
             "container", action, container.id, container.event_attributes | attributes
         )
+
+
+def _note_stop(container: Container, seconds: int) -> None:
+    """Record the first stop signal of a run."""
+    if container.state.running and container.state.stop is None:
+        container.change_state(stop=Stop(signalled_at=monotonic(), seconds=seconds))
 
 
 def _check_exists(container: Container) -> None:

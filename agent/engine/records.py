@@ -109,6 +109,19 @@ class TmpfsMount(msgspec.Struct, frozen=True, kw_only=True):
     options: tuple[str, ...] = ()
 
 
+class Stop(msgspec.Struct, frozen=True, kw_only=True):
+    """A stop signal that was sent, and the grace period that began with it.
+
+    Attributes:
+        signalled_at: by `monotonic()`, which all processes of a boot share. A container does
+            not outlive its boot, and setting the clock must not change its period.
+        seconds: -1 for no limit.
+    """
+
+    signalled_at: float
+    seconds: int
+
+
 class State(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a container. `exit_code` is that of the last run."""
 
@@ -120,6 +133,7 @@ class State(msgspec.Struct, frozen=True, kw_only=True):
     survived_oom: bool = False  # as in `Exit`
     started_at: datetime | None = None
     finished_at: datetime | None = None
+    stop: Stop | None = None  # of the present run
 
     @property
     def running(self) -> bool:

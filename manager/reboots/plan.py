@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from datetime import datetime
+from shlex import quote
 
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.specs.member_readiness import Presences
@@ -14,14 +15,16 @@ from manager.reboots.obstacles import (
 )
 from manager.reboots.requests import boot_of, why_needed
 from manager.serving import gets_requests
+from manager.sidecars import is_living
 from manager.store.keyed_changes import put
 from manager.store.tables import Tables
 from manager.view import View, managers_in
 from shoal.model.api.reboots import PlannedReboot, RebootPlan
 from shoal.model.defaults import is_job, moves_start_first
 from shoal.model.ids import IdSource, NodeID
+from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.objects import Node, Service
-from shoal.model.shutdowns import NodeShutdown
+from shoal.model.shutdowns import SHUTDOWN_LIMIT, NodeShutdown, outlasts_shutdown
 
 
 def reboot_plan(
@@ -87,3 +90,9 @@ def _warnings(later: View, node: Node) -> Iterator[str]:
     for service in staying:
         if not returns_after_reboot(service):
             yield f"the reboot of {name} ends the running task of {service.spec.name}"
+    specs = (task.service_spec for task in later.tasks_of_node(node.id) if is_living(task))
+    for long in sorted({s.name for s in specs if outlasts_shutdown(s)} - {PROXY_SERVICE}):
+        yield (
+            f"{long} may not get its whole stop grace period on {name}: {SHUTDOWN_LIMIT}. To"
+            f" give it all, first run `shoal node drain --wait {quote(name)}`"
+        )

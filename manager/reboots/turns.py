@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
 from manager.ingress.dns.presence import dns_presence
-from manager.orchestration.orchestrator.shutdowns import moves_are_done
+from manager.orchestration.orchestrator.shutdowns import moves_are_done, tasks_in_grace
 from manager.reboots import obstacles
 from manager.reboots.requests import LIMIT, boot_of, ended, rank, refusal, why_needed
 from manager.serving import is_down
@@ -20,7 +20,7 @@ from manager.view import View, incarnation_of, is_shutting_down
 from shoal.model.changes import Change, Create, Update
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node
+from shoal.model.objects import Node, Task
 from shoal.model.reboots import (
     AWAY_PHASES,
     ENDED_PHASES,
@@ -222,8 +222,26 @@ class _Turn:
     def _enter(self, phase: RebootPhase, limit: timedelta = LIMIT) -> _Changes:
         return (Update(_entering(self._queue, phase, self._now, limit)),)
 
+    def _tasks_in_grace(self) -> list[tuple[Task, datetime]]:
+        """Return the stopping tasks whose time does not count toward the phase's limit."""
+        if self._entry.phase in (RebootPhase.MOVING, RebootPhase.REBOOTING):
+            return tasks_in_grace(self._view, self._node)
+        limit = WAITING_LIMIT if self._entry.phase is RebootPhase.WAITING else LIMIT
+        return [
+            (task, end)
+            for node in self._view.nodes()
+            for task, end in tasks_in_grace(self._view, node)
+            if task.updated_at
+            < self._queue.since + limit  # or later ones could add up for ever
+        ]
+
     def _wait(self, what: str) -> _Changes:
         queue, now = self._queue, self._now
+        if stopping := self._tasks_in_grace():
+            if (due := max(end for _, end in stopping) + LIMIT) > queue.deadline:
+                return (Update(replace(queue, deadline=due, updated_at=now)),)
+            if names := sorted({t.service_spec.name for t, end in stopping if now < end}):
+                what += f" ({first_names(names, _NAMED)} may use the whole stop grace period)"
         if (
             now >= queue.deadline + self._view.stalled_since(queue.since)
             and self._seen.is_settled

@@ -5,15 +5,28 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from shoal.model.defaults import stop_grace_period
 from shoal.model.objects import KeyedObject
+from shoal.model.spec.service import ServiceSpec
 
 MOVE_SECONDS = 90.0
-"""The longest time that a machine's shutdown waits for the managers."""
+"""The longest time that a machine's shutdown waits for tasks to move."""
+MAX_STOP_CONTAINERS_SECONDS = 1500.0
+"""How long it then waits for grace periods: systemd forces a shutdown after half an hour."""
+SHUTDOWN_LIMIT = (
+    f"a host's shutdown kills a container after {MAX_STOP_CONTAINERS_SECONDS / 60:.0f} minutes,"
+    " because systemd waits no longer"
+)
 RETURN_TIME = timedelta(minutes=10)
 """How long a node that has shut down is expected back; then it counts as lost."""
 REBOOTING = "node is shutting down or rebooting"
 """Why the scheduler refuses the node. A pending task's error then contains it."""
 _SHUTTING_DOWN = " is shutting down"
+
+
+def outlasts_shutdown(spec: ServiceSpec) -> bool:
+    """Whether a service's grace period is longer than a host's shutdown can wait."""
+    return stop_grace_period(spec.task_template).total_seconds() > MAX_STOP_CONTAINERS_SECONDS
 
 
 def shutdown_reason(node_name: str) -> str:

@@ -1,4 +1,4 @@
-"""Tells what a deploy, rollback or edit does to stopped services. Pure."""
+"""Tells what a deploy, rollback or edit means for stopped services, and for stops. Pure."""
 
 from collections.abc import Iterator
 
@@ -7,6 +7,7 @@ from manager.apps.render.target import Target
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name
 from shoal.model.formats.wording import first_names
+from shoal.model.shutdowns import SHUTDOWN_LIMIT, outlasts_shutdown
 
 _NAMED = 5
 
@@ -33,3 +34,14 @@ def stop_notices(view: View, target: Target, plan: DeployPlan) -> Iterator[str]:
         staying = sorted(short_name(s.spec) for s in others if is_stopped(view, s))
     if staying:
         yield f"stopped until `shoal app start {app}`: {first_names(staying, _NAMED)}"
+    yield from _long_grace_notices(plan)
+
+
+def _long_grace_notices(plan: DeployPlan) -> Iterator[str]:
+    """Say once that a service's new grace period is too long for a host's shutdown."""
+    for before, after in (step.spec_change for step in plan.services):
+        if after and outlasts_shutdown(after) and not (before and outlasts_shutdown(before)):
+            yield (
+                f"service {short_name(after)} may not get its whole stop_grace_period in a"
+                f" reboot: {SHUTDOWN_LIMIT}. Run `shoal node drain --wait NODE` before one"
+            )

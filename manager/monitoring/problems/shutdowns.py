@@ -10,6 +10,7 @@ from manager.monitoring.problems.hosts import lost_host
 from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble
 from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.orchestrator.shutdowns import off_since
 from manager.view import View, is_shutting_down
 from shoal.model.api.problems import SHUTDOWN, Action, Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
@@ -32,8 +33,8 @@ def planned_outages(
         if (record := view.keyed(NodeShutdown, node.id)) is None:
             continue
         waiting = troubles.get(node.id, ())
-        off_since = node.lost_since or node.down_since or record.began_at or record.created_at
-        if waiting and not node.is_connected and facts.now - off_since >= _REBOOT_TIME:
+        since = off_since(view, node, record.began_at or record.created_at)
+        if waiting and not node.is_connected and facts.now - since >= _REBOOT_TIME:
             title = f"Node {node.name} has not returned from its shutdown"
             yield replace(lost_host(view, quorum, node, waiting, facts), title=title)
         else:

@@ -10,17 +10,26 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_in_future
+from manager.orchestration.orchestrator.sidecar_pairs import sidecars_stop_time
 from manager.orchestration.orchestrator.slots import stopping
 from manager.sidecars import is_blocked, is_living
 from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
-from shoal.model.defaults import endpoint_of, is_job, is_on_host_network
+from shoal.model.defaults import (
+    DEFAULT_STOP_GRACE,
+    endpoint_of,
+    is_job,
+    is_on_host_network,
+    longest_stop_time,
+    stop_grace_period,
+)
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.ingress.routes import routes_of
 from shoal.model.ingress.traefik_source import is_proxy
 from shoal.model.objects import Node, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shutdowns import (
+    MAX_STOP_CONTAINERS_SECONDS,
     MOVE_SECONDS,
     RETURN_TIME,
     NodeShutdown,
@@ -43,6 +52,40 @@ def moves_are_done(view: View, node: NodeID) -> bool:
     return record is not None and record.stage is not Stage.MOVING
 
 
+def tasks_in_grace(view: View, node: Node) -> list[tuple[Task, datetime]]:
+    """Return the tasks that a node is stopping, each with the latest end of its grace period.
+
+    An agent that has closed its session stops all of them. Tasks with the default period are
+    left out, because every limit has room for that.
+    """
+    tasks = [t for t in view.tasks_of_node(node.id) if not t.ended and _has_long_grace(t)]
+    if node.is_connected:
+        return [(task, _end_of_grace(view, task)) for task in tasks if stopping(task)]
+    since, limit = node.lost_since or node.down_since, MAX_STOP_CONTAINERS_SECONDS
+    if since is None or not is_shutting_down(view, node.id):
+        return []
+    return [
+        (task, since + min(stop_grace_period(task.spec), timedelta(seconds=limit)))
+        for task in tasks
+        if task.status.state >= TaskState.STARTING
+    ]
+
+
+def off_since(view: View, node: Node, now: datetime) -> datetime:
+    """Return from when a node that has closed its session can be off; perhaps a later time."""
+    ends = (end for _, end in tasks_in_grace(view, node))
+    return max(ends, default=node.lost_since or node.down_since or now)
+
+
+def _has_long_grace(task: Task) -> bool:
+    return stop_grace_period(task.spec) > DEFAULT_STOP_GRACE and not _is_proxy(task)
+
+
+def _end_of_grace(view: View, task: Task) -> datetime:
+    stop_time = longest_stop_time(task.service_spec) + sidecars_stop_time(view, task)
+    return task.updated_at + stop_time
+
+
 def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Create or delete a node's record, as its agent reports or stays away."""
     del ids
@@ -56,7 +99,7 @@ def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
         return _deciding(Delete(record), reason="the node is gone")
     if not node.is_connected:
         since = node.lost_since or node.down_since or now
-        due = since + RETURN_TIME + view.stalled_since(since)
+        due = off_since(view, node, now) + RETURN_TIME + view.stalled_since(since)
         if now < due:
             return Decision(wake_at=due)
         return _deciding(Delete(record), reason="the node has not returned")
@@ -113,9 +156,13 @@ def _wind_down(
     tasks = view.tasks_of_node(node.id)
     serving = [task for task in tasks if is_living(task) and _is_in_rotation(task)]
     others = [task for task in serving if not _is_proxy(task)]
-    if now < began_at + RELEASE_AFTER and (others or any(map(_is_ending, tasks))):
+    slow = [t for t in tasks if (not t.wanted and t.updated_at >= began_at) or _is_ending(t)]
+    ends = [_end_of_grace(view, task) for task in slow if _has_long_grace(task)]
+    release_at = max([began_at + RELEASE_AFTER, *ends])
+    is_swapping = bool(ends) and _is_swapping(view, node)  # which follows the task's end
+    if now < release_at and (others or is_swapping or any(map(_is_ending, tasks))):
         decision = _entering(record, Stage.STOPPING, now, *_stops(others, node, now))
-        return replace(decision, wake_at=began_at + RELEASE_AFTER)
+        return replace(decision, wake_at=release_at)
     return _entering(record, Stage.RELEASED, now, *_stops(serving, node, now))
 
 
@@ -129,9 +176,13 @@ def _has_other_node(view: View, node: Node) -> bool:
     )
 
 
-def _is_moving(view: View, node: Node, record: NodeShutdown) -> bool:
+def _is_swapping(view: View, node: Node) -> bool:
     records = (volume.record for volume in view.all_keyed(ReplicatedVolume))
-    return any(r.primary == node.id and r.successor is not None for r in records) or any(
+    return any(r.primary == node.id and r.successor is not None for r in records)
+
+
+def _is_moving(view: View, node: Node, record: NodeShutdown) -> bool:
+    return _is_swapping(view, node) or any(
         _is_ending(task) or _awaits_replacement(view, task, record)
         for task in view.tasks_of_node(node.id)
     )

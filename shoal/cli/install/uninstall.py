@@ -22,7 +22,6 @@ from shoal.cli.sandbox.replication import release_loop_devices
 from shoal.common.host.config import HostConfig
 from shoal.common.host.package_builds import PACKAGE_HOME, is_packaged
 from shoal.common.host.supervisor_messages import (
-    MAX_STOP_CONTAINERS_SECONDS,
     STOP_CONTAINERS_FILE,
     Pids,
 )
@@ -36,6 +35,7 @@ from shoal.common.host.systemd_unit import (
 )
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
+from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

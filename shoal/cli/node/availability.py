@@ -9,7 +9,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.node.drain_wait import DrainWait
+from shoal.cli.node.drain_wait import DrainWait, stop_seconds
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
@@ -35,7 +35,8 @@ def add_commands(commands: Subcommands) -> None:
         "--timeout",
         type=_seconds,
         metavar="DURATION",
-        help="wait at most this long, such as 90s (default with --wait: 10m)",
+        help="wait at most this long, such as 90s (default with --wait: 10m, plus the"
+        " tasks' time to stop)",
     )
     add_yes_argument(drain)
     activate = commands.add_parser("activate", help="let a node accept tasks again")
@@ -77,7 +78,9 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     await set_availability(client, arguments.node, Availability.DRAIN)
     print(f"Draining {arguments.node}.", flush=True)
     if waits:
-        await moves.wait(_WAIT_SECONDS if arguments.timeout is None else arguments.timeout)
+        if (seconds := arguments.timeout) is None:
+            seconds = _WAIT_SECONDS + await stop_seconds(client, {node.id})
+        await moves.wait(seconds)
         print(f"Drained {node.name}: its tasks run on other nodes.")
     return 0
 

@@ -11,6 +11,7 @@ from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes
+from shoal.model.defaults import DRAIN_FRACTION
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.units import go_duration
@@ -31,7 +32,16 @@ class _Status(SwarmJSON, frozen=True, kw_only=True):
     err: str = ""
 
 
+class _Container(SwarmJSON, frozen=True, kw_only=True):
+    stop_grace_period: int | None = None
+
+
+class _TaskSpec(SwarmJSON, frozen=True, kw_only=True):
+    container_spec: _Container | None = None
+
+
 class _Task(SwarmJSON, frozen=True, kw_only=True):
+    spec: _TaskSpec = _TaskSpec()
     created_at: datetime
     service_id: str = ""
     slot: int = 0
@@ -63,6 +73,19 @@ class _Delay(NamedTuple):
 
 
 _Slots = Mapping[_Slot, Sequence[_Task]]
+
+
+async def stop_seconds(cluster: Client, nodes: Collection[str]) -> float:
+    """Return how long the nodes' tasks may take to stop, which a drain's limit must add."""
+    services = await cluster.get(docker_routes.SERVICE_LIST.path(), list[_Service])
+    of_shoal = {service.id for service in services if service.spec.name in _OF_SHOAL}
+    periods = (
+        task.spec.container_spec.stop_grace_period or 0
+        for task in await cluster.get(docker_routes.TASK_LIST.path(), list[_Task])
+        if task.node_id in nodes and task.status.state in _ALIVE
+        if task.spec.container_spec is not None and task.service_id not in of_shoal
+    )
+    return max(periods, default=0) / 1e9 * (2 + DRAIN_FRACTION)  # draining, hooks, signal
 
 
 class DrainWait:

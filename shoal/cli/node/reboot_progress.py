@@ -82,9 +82,13 @@ class RebootProgress:
         return True
 
     def _note_silence(self, reason: str) -> None:
-        if monotonic() - self._heard_at > SILENCE_SECONDS:
+        queue = self._queue
+        left = (queue.deadline or queue.updated_at) - queue.updated_at  # with grace periods
+        is_away = any(map(has_order, queue.nodes))
+        seconds = max(SILENCE_SECONDS, left.total_seconds() if is_away else 0)
+        if monotonic() - self._heard_at > seconds:
             raise FailedPrecondition(
-                f"no manager has responded for {SILENCE_SECONDS // 60} minutes: {reason}\n"
+                f"no manager has responded for {seconds // 60:.0f} minutes: {reason}\n"
                 f"  Check their consoles. Once one is back, {_STATUS} shows the result."
             )
         if not self._is_cut_off:

@@ -16,6 +16,7 @@ from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology, wait_whil
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
+from shoal.cli.node.drain_wait import stop_seconds
 from shoal.cli.node.roles import find_nodes, remaining_manager
 from shoal.cli.subcommands import Subcommands
 from shoal.model.api import docker_routes, shoal_routes
@@ -201,7 +202,7 @@ async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None
 
     if waits:
         remedy = "See `shoal ps`. The nodes stay drained; --force removes them without waiting."
-        await wait_while(obstacle, _DRAIN_SECONDS, remedy)
+        await wait_while(obstacle, _DRAIN_SECONDS + await stop_seconds(cluster, ids), remedy)
 
 
 def forget_node(node_id: str, saved: SavedCluster) -> None:

@@ -36,10 +36,10 @@ from shoal.cli.sandbox.plan import (
 from shoal.cli.sandbox.registry import Registry, machine_lock, sandbox_lock
 from shoal.common.host.boots import host_boot_id, is_sandbox_host
 from shoal.common.host.supervisor_messages import (
-    MAX_STOP_CONTAINERS_SECONDS,
     STOP_CONTAINERS_FILE,
 )
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
 
 BOOT_SECONDS = 60
 STOP_SECONDS = 40

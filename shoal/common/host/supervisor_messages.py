@@ -17,8 +17,6 @@ STOP_CONTAINERS_FILE = "stop-containers"
 """If this file is in the run directory, stopping the host counts as a machine shutdown."""
 STOP_CONTAINERS_SECONDS = 90.0
 """Timeout for stopping the containers, unless the agent requests more (`NeedTime`)."""
-MAX_STOP_CONTAINERS_SECONDS = 1500.0
-"""Upper limit for that timeout: systemd forces a shutdown after half an hour."""
 
 # Must fit into the kernel's default socket buffer (212,992 bytes).
 MAX_MESSAGE = 65536

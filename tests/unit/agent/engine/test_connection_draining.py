@@ -35,7 +35,9 @@ async def test_draining_does_not_shorten_stop_grace_period(
     monkeypatch.setattr(connection_draining, "_has_answered_all", lambda *_: True)
     monkeypatch.setattr(connection_draining, "_inbound", lambda pid: connections)
     record = SimpleNamespace(config=SimpleNamespace(stop_timeout=1), endpoint=object())
-    container = SimpleNamespace(record=record, state=SimpleNamespace(running=True, pid=1))
+    container = SimpleNamespace(
+        record=record, state=SimpleNamespace(running=True, pid=1, stop=None)
+    )
     container.before_clean_up = []
     stops = Stops()
     begun = asyncio.get_running_loop().time()

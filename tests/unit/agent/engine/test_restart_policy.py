@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from agent.engine import restart_policy
-from agent.engine.grace_periods import grace_at_shutdown
+from agent.engine.grace_periods import grace_at_shutdown, grace_warnings
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.model.container import ContainerConfig, HostConfig, RestartPolicy
 from shoal.model.errors import ResourceExhausted
@@ -71,7 +71,7 @@ async def test_container_stopped_by_shutdown_is_not_restarted_before_boot(
     bench.container.change(host_config=HostConfig(restart_policy=policy))
     async with bench.lifecycle:
         await bench.controller.start()
-        await bench.lifecycle.stop_for_shutdown([bench.container])
+        await bench.lifecycle.stop_for_shutdown([bench.container], 1500)
         state = bench.container.state
         assert (state.status, state.exit_code) == ("exited", 0)
         assert bench.process.launched == 1
@@ -86,4 +86,5 @@ def test_shutdown_grace_period_is_capped_by_systemd_timeout(
     tmp_path: Path, asked: int | None, given: int
 ) -> None:
     record = make_record(config=ContainerConfig(stop_timeout=asked))
-    assert grace_at_shutdown(make_container(tmp_path, record)) == given
+    assert grace_at_shutdown(make_container(tmp_path, record), 1500) == given
+    assert bool(grace_warnings(asked)) is (asked not in (None, given))

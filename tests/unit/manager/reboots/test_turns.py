@@ -325,3 +325,45 @@ def test_plan_warns_of_a_running_job_which_does_not_wait_for_the_node() -> None:
     plan = reboot_plan(view, [view.node("w1")], "m1", at(100), Ids())
     assert plan.warnings == ("the reboot of host-w1 ends the running task of web",)
     assert plan.nodes[0].stops == ()
+
+
+def slow_worker(minutes: int, **more) -> tuple:
+    spec = make_spec(name="worker", stop_grace_period=minutes * 60 * 10**9, **more)
+    service = make_service("s1", spec)
+    return service, make_task("t1", service, node="w1")
+
+
+def test_limit_of_the_moves_leaves_out_a_grace_period() -> None:
+    service, task = slow_worker(60)
+    view = cluster(service, task)
+    begin(view, "w1")
+    run(view, 100)
+    view.put(replace(task, desired_state=TaskState.SHUTDOWN, updated_at=at(100)))
+    run(view, 101)
+    assert "worker may use the whole stop grace period" in run(view, 3700).message
+    assert run(view, 3700).state is QueueState.RUNNING
+    assert run(view, 100 + 105 * 60).state is QueueState.STOPPED
+
+
+def test_limit_of_the_boot_leaves_out_a_grace_period() -> None:
+    view = cluster(*slow_worker(20))
+    begin(view, "w1")
+    run(view, 100)
+    view.put(replace(view.keyed(NodeShutdown, "w1"), stage=Stage.MOVED))
+    assert run(view, 110).current.phase is RebootPhase.REBOOTING
+    view.put(replace(view.node("w1"), session=None, lost_since=at(120)))
+    run(view, 121)
+    assert run(view, 120 + 34 * 60).state is QueueState.RUNNING
+    assert run(view, 120 + 35 * 60).state is QueueState.STOPPED
+
+
+@pytest.mark.parametrize(
+    ("minutes", "constraints", "warns"),
+    [(25, ("node.id==w1",), False), (26, ("node.id==w1",), True), (26, (), False)],
+)
+def test_plan_warns_of_a_grace_period_that_the_shutdown_would_cut(
+    minutes: int, constraints: tuple[str, ...], warns: bool
+) -> None:
+    view = cluster(*slow_worker(minutes, placement=Placement(constraints=constraints)))
+    plan = reboot_plan(view, [view.node("w1")], "m1", at(100), Ids())
+    assert any("whole stop grace period" in text for text in plan.warnings) is warns

@@ -172,3 +172,26 @@ def test_nobody_is_advised_to_give_up_a_volume_until_its_node_counts_as_lost(
     nodes.power_off()
     assert nodes.places_after(9)[0].endswith("rebooting); it starts when the node is back")
     assert "last resort" in nodes.places_after(11)[0]
+
+
+def test_node_is_not_released_while_a_task_is_within_its_grace_period(nodes: Nodes) -> None:
+    nodes.deploy("worker", "", stop_grace_period=600 * 10**9)
+    nodes.open_others()
+    report(nodes, "n1", shuts_down=True)
+    for _ in range(20):
+        nodes.decide()
+        nodes.wait(30)
+    assert nodes.tables.keyed(NodeShutdown, "n1").stage is Stage.STOPPING
+    nodes.settle(MINUTE)
+    assert nodes.tables.keyed(NodeShutdown, "n1").stage is Stage.RELEASED
+
+
+def test_time_for_a_nodes_return_begins_after_its_tasks_grace_periods(nodes: Nodes) -> None:
+    nodes.deploy(stop_grace_period=20 * 60 * 10**9)
+    nodes.open_others()
+    nodes.power_off()
+    began = nodes.now
+    nodes.settle(29 * MINUTE)
+    assert is_shutting_down(nodes.tables, NodeID("n1"))
+    nodes.settle(began + 31 * MINUTE - nodes.now)
+    assert not is_shutting_down(nodes.tables, NodeID("n1"))

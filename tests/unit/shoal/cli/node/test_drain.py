@@ -29,13 +29,13 @@ def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def web_on_worker(
-    directory: Path, placement: Placement | None = None
+    directory: Path, placement: Placement | None = None, **more: int
 ) -> AsyncIterator[tuple[Manager, Client]]:
     async with (
         manager_api(directory) as (manager, _),
         aclosing(Client("manager", str(directory / "manager.sock"))) as client,
     ):
-        service = make_service("s" * 25, make_spec(placement=placement))
+        service = make_service("s" * 25, make_spec(placement=placement, **more))
         task = make_task("t" * 25, service, node=WORKER)
         await manager.create(service)
         await manager.create(task)
@@ -127,3 +127,21 @@ async def test_dry_run_says_when_a_reboot_would_end_the_quorum(
         )
         await drain(client, "m1", "--dry-run")
         assert "m1 would end the quorum, because m2 is down" in capsys.readouterr().err
+
+
+async def test_default_limit_of_a_drain_leaves_out_grace_periods(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(availability, "_WAIT_SECONDS", 0)
+    async with (
+        web_on_worker(tmp_path, stop_grace_period=3600 * 10**9) as (manager, client),
+        asyncio.TaskGroup() as group,
+    ):
+        waiting = group.create_task(drain(client, "w1", "--wait"))
+        await until(manager, lambda: manager.memory.node(WORKER).spec.availability == "drain")
+        assert "has not stopped" in await drain(client, "w1", "--timeout", "200ms")
+        assert not waiting.done()
+        await stop_old_task(manager)
+        (new,) = await assigned(manager, "web", 1)
+        await report(manager, new, TaskState.RUNNING)
+        assert await waiting == 0
