@@ -110,6 +110,7 @@ def _try_services(options: argparse.Namespace, records: Path, flags: list[str]) 
                 hosts.request("m1", "GET", path)
             raise
     counts = {"operations on objects": sum(map(len, trial.objects.operations.values()))}
+    counts["writers of the renamed service's volume"] = trial.renames.writers
     return ", ".join(f"{n} {what}" for what, n in (counts | trial.releases.seen).items())
 
 

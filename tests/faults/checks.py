@@ -13,6 +13,7 @@ from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from tests.e2e.leftovers import store, things
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.releases import EDGES, SHOP, STAGING
+from tests.faults.renames import STORE
 from tests.faults.round import Round
 from tests.faults.services import PORT
 
@@ -23,7 +24,7 @@ _TASK_ID = "com.docker.swarm.task.id"
 _OF_OBJECTS = re.compile(
     "shoal/(service|spec|task|status|network|config|secret|name|port|ref|canary|scale|rollout)"
 )
-_APPS = (SHOP, STAGING)
+_APPS = (SHOP, STAGING, STORE)
 _PORTS = re.compile(rf"\b({PORT}|{PORT + 1})\b")
 _ID = re.compile("[0-9a-z]{25}")
 _MOST_STOPPED = 2

@@ -114,7 +114,8 @@ class Hosts(MeshCluster):
                 connection.request(method, f"/v1.50{path}", data, headers)
                 with connection.getresponse() as response:
                     # A deploy streams its progress: leave after the first line.
-                    text = response.readline() if path.endswith("/deploy") else response.read()
+                    is_stream = path.endswith(("/deploy", "/rollback"))
+                    text = response.readline() if is_stream else response.read()
                     told, status = json.loads(text or "null"), response.status
             except (OSError, http.client.HTTPException) as error:
                 told = repr(error)

@@ -67,6 +67,10 @@ def _update_all_at_once() -> None:
     force_setattr(row, "decide", update_all_at_once)
 
 
+def _ignore_former_writers() -> None:
+    patch("manager.volume_writers._given_up", lambda *_: []).start()
+
+
 def _go_on_without_a_drop() -> None:
     from agent.replication import decider
 
@@ -92,6 +96,7 @@ def _ignore_flushes() -> None:
 PLANTS: dict[str, Callable[[], None]] = {
     "any-stamp": _take_any_stamp,
     "all-at-once": _update_all_at_once,
+    "two-writers": _ignore_former_writers,
     "no-drop": _go_on_without_a_drop,
     "no-flush": _ignore_flushes,
 }

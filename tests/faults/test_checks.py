@@ -1,8 +1,9 @@
-"""The update check counts the slots that have no running container."""
+"""The checks that read what containers have written."""
 
 import pytest
 
 from tests.faults.checks import hasty_updates
+from tests.faults.renames import second_writers
 
 
 @pytest.mark.parametrize(
@@ -19,3 +20,8 @@ def test_third_stopped_slot_is_a_violation_unless_replaced(
 ) -> None:
     witnessed = f"{before}, stop 2 old, stop 3 old, {after}".split(", ")
     assert any(hasty_updates(witnessed, {("1", "new")})) == is_hasty
+
+
+def test_container_that_writes_again_after_another_is_a_violation():
+    assert not any(second_writers("aabbc"))
+    assert list(second_writers("aabac")) == ["containers a and b wrote to one volume"]

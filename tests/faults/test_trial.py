@@ -33,7 +33,12 @@ def test_guarantees_hold_under_faults(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("plant", "violation"), [("any-stamp", "ended without need"), ("all-at-once", "at once")]
+    ("plant", "violation"),
+    [
+        ("any-stamp", "ended without need"),
+        ("all-at-once", "at once"),
+        ("two-writers", "one volume"),
+    ],
 )
 @pytest.mark.release
 def test_a_planted_bug_is_found(tmp_path: Path, plant: str, violation: str) -> None:

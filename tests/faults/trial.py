@@ -13,6 +13,7 @@ from tests.faults.faults import FAULTS, full_disk, reboot
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.objects import Objects
 from tests.faults.releases import Releases
+from tests.faults.renames import Renames
 from tests.faults.round import Round
 from tests.faults.symptoms import LASTING_SECONDS, Symptoms
 
@@ -32,6 +33,7 @@ class Trial:
         self._inventory = checks.inventory(hosts)
         self._symptoms = Symptoms(hosts, hosts.alert_receiver)
         services.start(hosts)
+        self.renames = Renames(hosts)
         self.releases = Releases(hosts)
         self._await_convergence()
         self.releases.check()
@@ -72,6 +74,9 @@ class Trial:
         self.releases.check()
         if [FAULTS[name] for name in names] == [full_disk]:
             self.releases.check_not_condemned()
+        second_writers = self.renames.violations()
+        if not now.runs_earlier_version:  # its scheduler lacks the rule
+            _expect_none(second_writers)
         self._await_convergence(with_apps=True)
         for symptom in now.symptoms if is_lasting else ():
             self._symptoms.await_end(symptom)
@@ -79,6 +84,7 @@ class Trial:
     def finish(self) -> None:
         """Check all responses, remove everything, and check for leaks."""
         _expect_none(self.objects.violations())
+        self.renames.finish()
         self.releases.finish()
         services.remove(self._hosts)
         eventually(
@@ -99,10 +105,11 @@ class Trial:
     @contextmanager
     def _workload(self) -> Iterator[None]:
         stop, seed = threading.Event(), self._chance.random
-        with ThreadPoolExecutor(CLIENTS + 2) as pool:
+        with ThreadPoolExecutor(CLIENTS + 3) as pool:
             clients = [pool.submit(self.objects.use, seed(), stop) for _ in range(CLIENTS)]
             clients.append(pool.submit(services.change, self._hosts, seed(), stop))
             clients.append(pool.submit(self.releases.use, seed(), stop))
+            clients.append(pool.submit(self.renames.use, seed(), stop))
             try:
                 yield
             finally:

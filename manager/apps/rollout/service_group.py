@@ -5,20 +5,21 @@ from collections.abc import Iterable
 from manager.apps.plan.canary.live_changes import (
     deferred_services,
     is_undone_by_abort,
-    storage_givers,
     with_dependencies,
 )
-from manager.apps.plan.planner import Action
+from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.member_turns import member_turns
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.specs.service_watch import Trouble
+from manager.orchestration.orchestrator.fallback import earlier_working_spec
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.view import View, is_stopped
 from shoal.common.clock import Clock
 from shoal.model.canary.records import NOT_PROMOTED
 from shoal.model.rollouts import Phase
+from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 _BUSY = (Phase.CANARY, Phase.REMOVING, Phase.WATCHING)
 
@@ -99,8 +100,12 @@ class ServiceGroup:
 
         A rollback of the other one would leave both with it.
         """
-        steps = {name: other.step for name, other in self.services.items()}
-        for name in storage_givers(steps, service.step):
+        needed = service.step.new_storage
+        steps = {name: other.step for name, other in self.services.items()} if needed else {}
+        for name, step in steps.items():
+            lost = step.lost_storage | self._storage_of_rollback(step)
+            if lost.isdisjoint(needed) or self._awaits_promotion(name):
+                continue
             if service.step.spec.name in with_dependencies(steps, [name]):
                 continue  # the scheduler keeps two that swap their volumes apart
             giver = self.services[name]
@@ -111,6 +116,13 @@ class ServiceGroup:
                 service.show("Waiting", f"for {giver.name} to give up its data")
                 return True
         return False
+
+    def _storage_of_rollback(self, step: ServiceStep) -> set[Storage]:
+        """Return what a service gets back if an earlier deploy's update is rolled back."""
+        present = self._view.service_named(step.spec.name)
+        working = earlier_working_spec(self._view, present) if present is not None else None
+        regained = data_mounts(working).values() if working is not None else ()
+        return set(regained).difference(data_mounts(step.spec).values())
 
     def _give_up_failed_hold(self) -> None:
         """Once a held service has failed, skip what waits for it and undo its dependencies."""

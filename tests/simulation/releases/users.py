@@ -128,8 +128,7 @@ class Developer:
         self, options: CanaryOptions, patience: float = _PATIENCE
     ) -> Verdict | None:
         """Deploy the last image."""
-        identity = self._rng.randbytes(8).hex()
-        request = DeployRequest(document=self._project(), canary=options, request_id=identity)
+        request = self._request(options, self._rng.randbytes(8).hex())
 
         async def command(manager: Manager, send: Send) -> None:
             deployer = _deployer(manager)
@@ -187,6 +186,9 @@ class Developer:
 
     def _is_held(self) -> bool:
         return any(c.app == self.app and c.is_held for c in self._truth.view.all_keyed(Canary))
+
+    def _request(self, options: CanaryOptions, identity: str) -> DeployRequest:
+        return DeployRequest(document=self._project(), canary=options, request_id=identity)
 
     def _project(self) -> dict:
         service = {"image": self.image, "pull_policy": "never"}

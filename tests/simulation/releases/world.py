@@ -51,7 +51,12 @@ class ReleaseWorld(World):
         super().__init__(seed, table, components, group)
         self.network.on_assignments = lambda *_: None
         self._script = script
-        self.developers = {
+        self.developers = self._new_developers()
+
+    _behaviour = staticmethod(behaviour)
+
+    def _new_developers(self) -> dict[str, Developer]:
+        return {
             app: Developer(app, self._new_rng(), self.truth, self.managers, self.visitors)
             for app in APPS
         }
@@ -71,7 +76,9 @@ class ReleaseWorld(World):
     def _new_host(self, name: NodeID) -> Host:
         engine = EngineDescription(engine_version=__version__, labels={CAPABLE_LABEL: "true"})
         size, rng = host_size(self._rng), self._new_rng()
-        host = Host(name, size, self.network, behaviour, self, rng, self._group, engine=engine)
+        host = Host(
+            name, size, self.network, self._behaviour, self, rng, self._group, engine=engine
+        )
         self.visitors.add(host)
         return host
 

@@ -24,18 +24,11 @@ def with_dependencies(steps: Mapping[str, ServiceStep], names: Iterable[str]) ->
         if (name := waiting.pop()) not in found:
             found.add(name)
             waiting += [other.service for other in steps[name].depends_on]
-            waiting += storage_givers(steps, steps[name])
+            if needed := steps[name].new_storage:
+                waiting += (
+                    n for n, s in steps.items() if not s.lost_storage.isdisjoint(needed)
+                )
     return found
-
-
-def storage_givers(steps: Mapping[str, ServiceStep], step: ServiceStep) -> list[str]:
-    """Return the services whose updates give up a volume or host path that a step adds."""
-    needed = step.new_storage
-    return [
-        name
-        for name, other in (steps.items() if needed else ())
-        if not other.lost_storage.isdisjoint(needed)
-    ]
 
 
 def deferred_services(steps: Mapping[str, ServiceStep], needed: set[str]) -> set[str]:
