@@ -118,11 +118,11 @@ class ServiceGroup:
         return False
 
     def _storage_of_rollback(self, step: ServiceStep) -> set[Storage]:
-        """Return what a service gets back if an earlier deploy's update is rolled back."""
-        present = self._view.service_named(step.spec.name)
-        working = earlier_working_spec(self._view, present) if present is not None else None
-        regained = data_mounts(working).values() if working is not None else ()
-        return set(regained).difference(data_mounts(step.spec).values())
+        """Return what the rollback of an earlier deploy's update gives back, or has given."""
+        if (present := self._view.service_named(step.spec.name)) is None:
+            return set()
+        working = earlier_working_spec(self._view, present) or present.spec
+        return set(data_mounts(working).values()).difference(data_mounts(step.spec).values())
 
     def _give_up_failed_hold(self) -> None:
         """Once a held service has failed, skip what waits for it and undo its dependencies."""

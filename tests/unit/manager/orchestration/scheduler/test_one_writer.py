@@ -146,6 +146,15 @@ def test_successor_waits_even_if_the_old_task_outlasts_its_grace_period():
     hosts.check_starts_after("db", old)
 
 
+def test_recreated_service_waits_for_a_task_of_any_slot():
+    hosts = SlowHosts()
+    hosts.set("db", volume(), mode=ServiceMode(global_=Global()))
+    old = hosts.linger("db")
+    hosts.remove("db")
+    hosts.set("db", volume())
+    hosts.check_starts_after("db", old)
+
+
 @pytest.mark.parametrize("change", [{"image": "app:2"}, {"replicas": 2}])
 def test_service_that_shared_the_volume_does_not_wait(change):
     hosts = SlowHosts()
