@@ -78,7 +78,12 @@ from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.take_over import PendingTakeOver, TakenOver
 from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSchedule
+from shoal.model.volume_backups import (
+    AppRestore,
+    DatabaseBackup,
+    VolumeBackupRecord,
+    VolumeSchedule,
+)
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     HostMountVolume,
@@ -190,6 +195,7 @@ KINDS = (
     Kind(VolumeRequest, Owner.VOLUME, Lifetime.CUSTOM),
     Kind(VolumeClaim, Owner.VOLUME, Lifetime.CUSTOM),  # <service name>/<slot>.<volume>
     Kind(VolumeBackupRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
+    Kind(DatabaseBackup, Owner.VOLUME, Lifetime.CUSTOM),  # <app>
     Kind(BackupDoubt, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(RestoreTestRecord, Owner.VOLUME, Lifetime.CUSTOM),  # <app>/<volume>/<copy>
     Kind(ClusterFormat, Owner.CLUSTER, Lifetime.CUSTOM),  # format

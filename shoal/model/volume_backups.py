@@ -90,6 +90,21 @@ class VolumeBackupRecord(KeyedObject, frozen=True, kw_only=True, gc=False):
     warning: str = ""
 
 
+class DatabaseBackup(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The last backup of one of an app's databases, which ended at `updated_at`. Keyed by app.
+
+    Attributes:
+        followers: the IDs of the `VolumeBackupRecord`s whose files are due again if they were
+            read before that time. They get its `run`, `reason` and `is_requested`.
+    """
+
+    table = "database-backup"
+    run: str
+    reason: str
+    is_requested: bool = False
+    followers: tuple[str, ...] = ()
+
+
 class RestoredVolume(Struct, frozen=True, kw_only=True):
     """A snapshot of `repository`, and the volume that it replaces.
 

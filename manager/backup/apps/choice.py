@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from manager.backup.apps.catalog import of_app, valid_at, volume_names
 from manager.backup.apps.volume_snapshots import read_saved
-from manager.backup.volumes.catalog import Saved, newest_of_each
+from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.image_repository import ImageRepository
 from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.repository import WrongPassphrase
@@ -104,13 +104,12 @@ async def choose(
             f" {utc_text(backups.definitions[0].time)}. For earlier data, {_DATA_ONLY}"
         )
     replaced = {(entry.repository, entry.copy) for entry in of_run}
-    earlier = (
+    others = [
         entry
         for entry in saved
         if not entry.is_replaced_data and (entry.repository, entry.copy) not in replaced
-        if at is None or entry.taken_at <= at
-    )
-    chosen, names = newest_of_each([*earlier, *of_run]), volume_names([newest])
+    ]
+    chosen, names = newest_of_each([*up_to(others, at), *of_run]), volume_names([newest])
     # A later release may not run on this data, as when backups of volumes have been failing.
     times = [entry.taken_at for entry in chosen if entry.repository in names]
     if not times:

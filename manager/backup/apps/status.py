@@ -6,14 +6,14 @@ from msgspec.structs import replace
 
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import deployed_apps
-from manager.backup.volumes.status import SETTLE, Schedule, schedule_of
+from manager.backup.volumes.status import SETTLE, Schedule, records_of_app, schedule_of
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.store.keyed_changes import put
 from manager.view import View, is_review_app
 from shoal.model.api.volume_backups import DefinitionStatus
 from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.changes import Change
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
+from shoal.model.volume_backups import AppRestore
 
 _RETRY = timedelta(minutes=5)
 _LONGEST_WAIT = timedelta(hours=2)
@@ -64,7 +64,7 @@ def due_at(view: View, schedule: Schedule, app: str, now: datetime) -> datetime:
         times.append(min(record.requested_at, now))
     if record.round != schedule.volumes.round:
         times.append(min(schedule.volumes.updated_at, now))
-    for volume in view.all_keyed(VolumeBackupRecord, app):
+    for volume in records_of_app(view, app):
         begun = (volume.started_at, volume.last.at if volume.last else None)
         times += (time for time in begun if time is not None and since < time <= now)
     return min(times)

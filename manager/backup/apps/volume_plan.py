@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.backup.apps.definition import AppDefinition, DefinedVolume
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import AppVolume, uncovered_data
+from manager.backup.volumes.restore_cautions import cautions
 from manager.backup.volumes.restore_plan import Restoration, recreated_name
 from manager.backup.volumes.restore_targets import (
     NOWHERE,
@@ -71,7 +72,8 @@ def plan_volumes(
     for pairs in groups.values():
         homes = (target.node_id for _, target in pairs if not is_homeless(view, target))
         volumes += placed(draft, pairs, next(homes, node), tuple(volumes))
-    return Restoration(tuple(volumes), tuple(_omissions(draft, definition, needed)))
+    omissions = tuple(_omissions(draft, definition, needed))
+    return Restoration(tuple(volumes), omissions, cautions(view, volumes, saved))
 
 
 def _obstacle(

@@ -7,9 +7,18 @@ from datetime import datetime
 import structlog
 from msgspec.structs import replace
 
-from manager.backup.volumes.catalog import run_id, saved_of_app, snapshot_tags
+from manager.backup.volumes.catalog import (
+    DUMP,
+    MEMBER_IMAGE,
+    MEMBER_OF,
+    run_id,
+    saved_of_app,
+    snapshot_tags,
+)
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
+from manager.backup.volumes.joint_start import JointStart
+from manager.backup.volumes.order import followers, is_database, member_group
 from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.repository import VERIFY_EVERY, Repository, RepositoryDamaged
 from manager.backup.volumes.repository_retention import REQUESTED, expired
@@ -17,14 +26,17 @@ from manager.backup.volumes.restore_test_state import failed_test
 from manager.backup.volumes.status import (
     Schedule,
     due_at,
+    followed_backup,
     is_requested,
     last_backup,
     record_of,
     schedule_of,
 )
-from manager.view import View
+from manager.store.keyed_changes import put
+from manager.view import View, primary_of
 from shoal.model.backup import MANUAL, SCHEDULED
 from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import utc_text
 from shoal.model.replication.records import ReplicatedVolume
@@ -32,6 +44,7 @@ from shoal.model.restore_tests import BackupDoubt
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.take_over import TakenOver
 from shoal.model.volume_backups import (
+    DatabaseBackup,
     FinishedBackup,
     VolumeBackupRecord,
     VolumeOrigin,
@@ -57,12 +70,14 @@ class BackupJob:
         tools: JobTools,
         schedule: Schedule,
         volume: AppVolume,
+        start: JointStart,
         marking: asyncio.Lock,
         is_being_tested: Callable[[], bool],
     ) -> None:
         self._tools = tools
         self._schedule = schedule
         self._volume = volume
+        self._start = start
         self._marking = marking
         self._is_being_tested = is_being_tested
         self._now = tools.clock.now
@@ -79,7 +94,9 @@ class BackupJob:
     async def run(self) -> None:
         begun = self._record
         await self._store(started_at=self._now())
-        is_saved = due_at(self._schedule, begun, self._now()) > self._now()
+        is_saved = due_at(self._tools.memory, self._schedule, begun, self._now()) > self._now()
+        if is_saved:
+            self._start.leave(self._volume.key)
         try:
             async with asyncio.timeout(_MAX_HOURS * 3600):
                 await self._mark_storage()
@@ -93,6 +110,7 @@ class BackupJob:
         except Exception as error:  # noqa: BLE001 - stored, and the other volumes go on
             if isinstance(error, TimeoutError):
                 error = Unavailable(f"it did not end within {_MAX_HOURS} hours")
+            self._start.leave(self._volume.key)
             text = failure_text(error)
             _log.warning("volume backup failed", volume=self._volume.key, reason=text)
             if is_saved:
@@ -170,10 +188,12 @@ class BackupJob:
         )
         if not is_known and not (begun.order and begun.order.fresh):
             await self._check_displaces_nothing(repository, origin)
-        reason = MANUAL if begun.order is not None else SCHEDULED
-        run = run_id(due_at(self._schedule, begun, began_at), reason)
-        tags = snapshot_tags(volume, tools.cluster_id, run, reason)
-        tags |= REQUESTED if is_requested(self._schedule, begun) else {}
+        run = self._run_of(begun)
+        tags = (
+            snapshot_tags(volume, tools.cluster_id, run.run, run.reason) | self._member_tags()
+        )
+        tags |= REQUESTED if run.is_requested else {}
+        await self._start.wait(volume.key)
         done = await tools.node_jobs.back_up(volume.node_id, volume.volume, repository, tags)
         _log.info("volume backed up", volume=volume.key, size=done.size, added=done.added)
         last = FinishedBackup(
@@ -186,7 +206,7 @@ class BackupJob:
         unverified = {} if is_same_storage else {"verified_at": None, "damage": ""}
         await self._end(
             begun,
-            lambda: self._doubting(began_at, done.doubts),
+            lambda: [*self._doubting(began_at, done.doubts), *self._leading(run, last)],
             last=last,
             origin=origin,
             error="",
@@ -196,6 +216,38 @@ class BackupJob:
             warning="; ".join(done.warnings)[:MAX_MESSAGE],
             **unverified,
         )
+
+    def _run_of(self, begun: VolumeBackupRecord) -> DatabaseBackup:
+        """Return the backup that the snapshot belongs to. Files join that of their database."""
+        reason = MANUAL if begun.order is not None else SCHEDULED
+        own = DatabaseBackup(
+            id=DatabaseBackup.id_for(self._volume.app),
+            run=run_id(self._start.due, reason),
+            reason=reason,
+            is_requested=is_requested(self._schedule, begun),
+        )
+        followed = followed_backup(self._tools.memory, begun, self._now())
+        if followed is None or (own.is_requested and own.run != followed.run):
+            return own
+        return followed
+
+    def _leading(self, run: DatabaseBackup, last: FinishedBackup) -> list[Change]:
+        """Return the change that makes the app's files due after the backup of a database."""
+        view, volume, now = self._tools.memory, self._volume, self._now()
+        is_snapshot = primary_of(view, volume.volume) is not None and is_database(view, volume)
+        if last.method != DUMP and not is_snapshot:
+            return []
+        later = followers(view, self._schedule, volume, now, is_requested=run.is_requested)
+        if not (ids := tuple(later)):
+            return []
+        return [put(view, replace(run, created_at=now, updated_at=now, followers=ids))]
+
+    def _member_tags(self) -> dict[str, str]:
+        view = self._tools.memory
+        group = member_group(view, self._volume)
+        if group is None or (service := view.service_named(group.services[0])) is None:
+            return {}
+        return {MEMBER_OF: group.name, MEMBER_IMAGE: image_of(service.spec).partition("@")[0]}
 
     async def _check_displaces_nothing(
         self, repository: Repository, origin: VolumeOrigin

@@ -4,8 +4,8 @@ The tags have all that a restore needs to know, so that it works without the clu
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
-from datetime import UTC, datetime
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
 
@@ -13,6 +13,11 @@ from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import AppBackup, SavedVolume
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
+
+DUMP = "dump"
+MEMBER_OF, MEMBER_IMAGE = "member-of", "member-image"
+"""The tags of a member's volume, which a restore before the first deploy cannot recognize."""
+_LONGEST_BACKUP = timedelta(hours=1)
 
 
 class Saved(Struct, frozen=True, kw_only=True):
@@ -30,6 +35,8 @@ class Saved(Struct, frozen=True, kw_only=True):
     method: str
     size: int
     is_anonymous: bool
+    member_of: str = ""
+    member_image: str = ""
 
     @property
     def is_replaced_data(self) -> bool:
@@ -73,7 +80,25 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
                 method=tags.get("kind", ""),
                 size=snapshot.size or 0,
                 is_anonymous=tags.get("volume", repository) != repository,
+                member_of=tags.get(MEMBER_OF, ""),
+                member_image=tags.get(MEMBER_IMAGE, ""),
             )
+
+
+def up_to(saved: Sequence[Saved], at: datetime | None) -> list[Saved]:
+    """Return the snapshots that a restore to a time may use.
+
+    In the middle of a backup, its dumps lack their files. An earlier dump then takes the place
+    of each, unless the files came so much later that the user would lose many rows.
+    """
+    if at is None:
+        return list(saved)
+    later = (s for s in saved if s.method != DUMP and at < s.taken_at <= at + _LONGEST_BACKUP)
+    unfinished = {entry.run for entry in later}
+    earlier = [entry for entry in saved if entry.taken_at <= at]
+    whole = [s for s in earlier if s.method != DUMP or s.run not in unfinished]
+    known = {(entry.repository, entry.copy) for entry in whole}
+    return whole + [entry for entry in earlier if (entry.repository, entry.copy) not in known]
 
 
 def newest_of_each(saved: Iterable[Saved]) -> list[Saved]:

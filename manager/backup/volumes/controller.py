@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import Counter, defaultdict
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from datetime import datetime, timedelta
 from functools import partial
@@ -13,9 +13,11 @@ from manager.backup.take_over import paused_place
 from manager.backup.volumes.backup_job import BackupJob
 from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
+from manager.backup.volumes.joint_start import JointStart
+from manager.backup.volumes.order import peers, waits_for_database
 from manager.backup.volumes.restore_job import RestoreJob
 from manager.backup.volumes.restore_tests import RestoreTests
-from manager.backup.volumes.status import Schedule, due_at, record_of, schedule_of
+from manager.backup.volumes.status import Schedule, due_at, is_requested, record_of, schedule_of
 from manager.controller_runner import Jobs
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
@@ -25,11 +27,14 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.states import TaskState
-from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
+from shoal.model.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
 
 AT_ONCE, AT_ONCE_ON_A_NODE = 4, 2
+MEMBERS_AT_ONCE = 9
+"""The volumes of a member group exceed the limits above, to be read at the same time."""
 START_WAIT = timedelta(minutes=5)
-"""How long a due backup waits for a starting task, whose database cannot be dumped yet."""
+"""How long a due backup waits for other members, and for a starting task, whose database cannot
+be dumped yet."""
 RESTORE_SHOWN_FOR = timedelta(days=1)
 _LONGEST_SLEEP = 60.0
 """Maximum sleep, since the wall clock may change meanwhile."""
@@ -128,6 +133,9 @@ class VolumeBackups:
         for finding in (*view.all_keyed(BackupDoubt), *view.all_keyed(RestoreTestRecord)):
             if view.keyed(VolumeBackupRecord, finding.id.partition("/")[2]) is None:
                 yield Delete(finding)
+        yield from (
+            Delete(d) for d in view.all_keyed(DatabaseBackup) if keys.isdisjoint(d.followers)
+        )
         for restore in view.all_keyed(AppRestore):
             if restore.has_ended and now - restore.updated_at > RESTORE_SHOWN_FOR:
                 yield Delete(restore)
@@ -153,16 +161,49 @@ class VolumeBackups:
     ) -> Iterator[float]:
         """Start the longest due backups; yield the seconds after which to look again."""
         yield _LONGEST_SLEEP
-        records = {volume: record_of(self._view, volume.key, now) for volume in volumes}
-        times = {volume: due_at(schedule, record, now) for volume, record in records.items()}
+        view = self._view
+        records = {volume: record_of(view, volume.key, now) for volume in volumes}
+        times = {v: due_at(view, schedule, record, now) for v, record in records.items()}
         for volume in sorted(volumes, key=times.__getitem__):
             if times[volume] > now and records[volume].started_at is None:
                 yield (times[volume] - now).total_seconds()
-            elif now - times[volume] < START_WAIT and self._is_starting(volume):
-                yield _START_POLL_SECONDS
-            elif self._has_room(volume) and not self._is_held(volume):
-                self._backups[volume.key] = volume
-                self._jobs.start(volume.key, partial(self._back_up, schedule, volume))
+            elif not self._has_room(volume) or self._is_held(volume):
+                continue
+            elif times[volume] > now:  # only its cleanup was interrupted
+                self._start(schedule, [volume], now)
+            elif not waits_for_database(view, volume, times, now):
+                if together := self._starting_with(schedule, volume, times, now):
+                    self._start(schedule, together, max(map(times.__getitem__, together)))
+                else:
+                    yield _START_POLL_SECONDS
+
+    def _starting_with(
+        self,
+        schedule: Schedule,
+        volume: AppVolume,
+        times: Mapping[AppVolume, datetime],
+        now: datetime,
+    ) -> list[AppVolume]:
+        """Return a due volume with those of its member group; nothing if they should wait."""
+        is_asked_for = is_requested(schedule, record_of(self._view, volume.key, now))
+        soon = now if is_asked_for else max(now, times[volume] + START_WAIT)
+        others = peers(self._view, volume, [v for v, time in times.items() if time <= soon])
+        busy = {other.name for other in self._backups.values()}
+        is_patient = now - times[volume] < START_WAIT
+        awaited = [volume, *(other for other in others if other.name not in busy)]
+        ready = [
+            other
+            for other in awaited
+            if times[other] <= now and not self._is_held(other)
+            if not (now - times[other] < START_WAIT and self._is_starting(other))
+        ]
+        return [] if is_patient and ready != awaited else ready[:MEMBERS_AT_ONCE]
+
+    def _start(self, schedule: Schedule, volumes: Sequence[AppVolume], due: datetime) -> None:
+        start = JointStart((volume.key for volume in volumes), due)
+        for volume in volumes:
+            self._backups[volume.key] = volume
+            self._jobs.start(volume.key, partial(self._back_up, schedule, volume, start))
 
     def _is_starting(self, volume: AppVolume) -> bool:
         return any(
@@ -179,12 +220,15 @@ class VolumeBackups:
         is_free = all(other.name != volume.name for other in running)
         return is_free and len(running) < AT_ONCE and on_node < AT_ONCE_ON_A_NODE
 
-    async def _back_up(self, schedule: Schedule, volume: AppVolume) -> None:
+    async def _back_up(self, schedule: Schedule, volume: AppVolume, start: JointStart) -> None:
         def is_being_tested() -> bool:
             return self._tested is not None and self._tested.name == volume.name
 
         async with self._locked({volume.name}):
-            await BackupJob(self._tools, schedule, volume, self._marking, is_being_tested).run()
+            job = BackupJob(
+                self._tools, schedule, volume, start, self._marking, is_being_tested
+            )
+            await job.run()
 
     async def _restore(self, restore: AppRestore) -> None:
         async with self._locked(_repositories(restore)):

@@ -7,8 +7,9 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.backup import volume_moves
+from manager.backup.volumes.catalog import DUMP
 from manager.backup.volumes.job_tools import JobTools
-from manager.backup.volumes.restore_plan import DUMP, is_recreated
+from manager.backup.volumes.restore_plan import is_recreated
 from manager.control.wait_until import wait_until
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
 from shoal.model.changes import Change, Create, Delete, Update

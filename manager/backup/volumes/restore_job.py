@@ -6,7 +6,7 @@ data get no task before they are filled, even if the job fails.
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AsyncExitStack
 from datetime import timedelta
 from itertools import chain
@@ -19,6 +19,7 @@ from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import JobTools, failure_text
 from manager.backup.volumes.node_jobs import StagedRestore
 from manager.backup.volumes.repositories import Repositories
+from manager.backup.volumes.restore_cautions import cautions
 from manager.backup.volumes.restore_failures import awaiting, ending
 from manager.backup.volumes.restore_holds import RestoreHolds
 from manager.backup.volumes.restore_plan import aftermath, is_recreated, undeployed
@@ -51,6 +52,7 @@ _IMAGE_WAIT = timedelta(seconds=30)
 _LONGEST_START = timedelta(minutes=30)
 _REPORT_SECONDS = 60.0
 _MAX_STEPS = 200
+_WARNING = "Warning: "
 
 
 class RestoreJob:
@@ -75,7 +77,8 @@ class RestoreJob:
             for volume, labels in self._to_replicate.items():
                 await self._step(f"Replicating volume {volume.name}")
                 if warning := await replicate(self._tools, volume, labels):
-                    await self._step(f"Warning: {warning}")
+                    await self._warn((warning,))
+            await self._warn(cautions(self._view, self._restore.volumes))
             await self._wait_for_services()
         except Exception as failure:  # noqa: BLE001 - stored for the user
             error = f"{failure_text(failure).rstrip('.')}. {aftermath(self._restore)}"
@@ -103,7 +106,15 @@ class RestoreJob:
         self._restore = replace(self._restore, **fields)
 
     async def _step(self, text: str, **fields: object) -> None:
-        await self._write(steps=(*self._restore.steps, text)[:_MAX_STEPS], **fields)
+        """Record a step. A long restore leaves out those that only show its progress."""
+        steps = self._restore.steps
+        is_kept = len(steps) < _MAX_STEPS or bool(fields)
+        await self._write(steps=(*steps, text) if is_kept else steps, **fields)
+
+    async def _warn(self, warnings: Iterable[str]) -> None:
+        """Record warnings, however many steps there are."""
+        if new := [f"{_WARNING}{warning}" for warning in warnings]:
+            await self._write(steps=(*self._restore.steps, *new))
 
     def _source(self) -> BackupSource | None:
         if (destination := self._restore.destination) is None:
@@ -246,8 +257,7 @@ class RestoreJob:
                 labels=labels,
             )
         )
-        for warning in staged.warnings:
-            await self._step(f"Warning: {warning}")
+        await self._warn(staged.warnings)
         return staged
 
     async def _check_still_wanted(self, volumes: Sequence[RestoredVolume]) -> None:
@@ -351,9 +361,7 @@ class RestoreJob:
     async def _report_missing_images(self) -> list[str]:
         restore = self._restore
         missing = list(missing_images(self._view, restore.volumes, restore.created_at))
-        for step in (f"Warning: {text}" for text in missing):
-            if step not in restore.steps and len(restore.steps) < _MAX_STEPS:
-                await self._step(step)
+        await self._warn(text for text in missing if f"{_WARNING}{text}" not in restore.steps)
         return missing
 
 

@@ -7,8 +7,9 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.backup.replicated_targets import why_not_restored
-from manager.backup.volumes.catalog import Saved, newest_of_each
+from manager.backup.volumes.catalog import DUMP, Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
+from manager.backup.volumes.restore_cautions import cautions
 from manager.backup.volumes.restore_starts import missing_images
 from manager.backup.volumes.restore_targets import (
     is_homeless,
@@ -31,15 +32,15 @@ from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, No
 from shoal.model.formats.wording import ago, first_names, utc_text
 from shoal.model.volume_backups import AppRestore, RestoredVolume
 
-DUMP = "dump"
 _Pair = tuple[Saved, AppVolume]
 
 
 class Restoration(Struct, frozen=True):
-    """The volumes of a restore, and sentences about what it leaves out."""
+    """The volumes of a restore, and sentences about what it leaves out or may not fit."""
 
     volumes: tuple[RestoredVolume, ...]
     omissions: tuple[str, ...]
+    cautions: tuple[str, ...] = ()
 
 
 def check_request(request: RestoreRequest) -> None:
@@ -83,7 +84,8 @@ def plan_restore(
             " the others with `shoal volume move`",
             field="Node",
         )
-    return Restoration(tuple(placed(view, pairs, request.node)), tuple(omissions))
+    volumes = tuple(placed(view, pairs, request.node))
+    return Restoration(volumes, tuple(omissions), cautions(view, volumes, saved))
 
 
 def _snapshots(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> list[Saved]:
@@ -105,9 +107,7 @@ def _snapshots(source: str, request: RestoreRequest, saved: Sequence[Saved]) -> 
     regular = [entry for entry in saved if not entry.is_replaced_data]
     if not regular:
         raise NotFound(f"app {source} has only backups of replaced data, chosen by ID: {see}")
-    if request.at is None:
-        return newest_of_each(regular)
-    if not (earlier := [entry for entry in regular if entry.taken_at <= request.at]):
+    if not (earlier := up_to(regular, request.at)):
         first = utc_text(min(entry.taken_at for entry in regular))
         raise NotFound(f"app {source} has no backup that old; its first is of {first}")
     return newest_of_each(earlier)
@@ -207,7 +207,7 @@ def describe(
     if not will_deploy and (waiting := undeployed(view, volumes)):
         names = first_names([volume.volume for volume in waiting], 10)
         effects.append(f"the restore waits for the first deploy, to load a dump into {names}")
-    effects += missing_images(view, volumes)
+    effects += (*missing_images(view, volumes), *restoration.omissions, *restoration.cautions)
     return RestorePlan(
         app=app,
         from_app=request.from_app or app,
@@ -225,9 +225,7 @@ def describe(
             for volume in volumes
         ),
         services=tuple(services),
-        effects=tuple(
-            f"{text[0].upper()}{text[1:]}." for text in (*effects, *restoration.omissions)
-        ),
+        effects=tuple(f"{text[0].upper()}{text[1:]}." for text in effects),
     )
 
 

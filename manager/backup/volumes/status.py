@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import PAUSED, paused_place
+from manager.backup.volumes.catalog import DUMP
 from manager.backup.volumes.coverage import (
     AppVolume,
     all_volumes,
@@ -28,6 +29,7 @@ from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.formats.wording import utc_text
 from shoal.model.volume_backups import (
     AppRestore,
+    DatabaseBackup,
     FinishedBackup,
     RestoredVolume,
     VolumeBackupRecord,
@@ -90,6 +92,10 @@ def record_of(view: View, key: str, now: datetime) -> VolumeBackupRecord:
     )
 
 
+def records_of_app(view: View, app: str) -> list[VolumeBackupRecord]:
+    return [record for record in view.all_keyed(VolumeBackupRecord) if record.app == app]
+
+
 def last_backup(view: View, volume: AppVolume) -> FinishedBackup | None:
     """Return the volume's last backup, if the schedule's destination has it."""
     record = view.keyed(VolumeBackupRecord, volume.key)
@@ -127,8 +133,28 @@ def is_requested(schedule: Schedule, record: VolumeBackupRecord) -> bool:
     return record.order is not None or record.round != schedule.volumes.round
 
 
-def due_at(schedule: Schedule, record: VolumeBackupRecord, now: datetime) -> datetime:
+def followed_backup(
+    view: View, record: VolumeBackupRecord, now: datetime
+) -> DatabaseBackup | None:
+    """Return the backup of a database after which the volume's files are still to be read."""
+    database, last = view.keyed(DatabaseBackup, record.app), record.last
+    if database is None or record.id not in database.followers or record.error:
+        return None
+    if last is not None and last.method == DUMP:
+        return None
+    read_at = record.ended_at if record.is_restored else last.at if last else None
+    return database if (read_at or record.created_at) < database.updated_at <= now else None
+
+
+def due_at(
+    view: View, schedule: Schedule, record: VolumeBackupRecord, now: datetime
+) -> datetime:
     """Return when the volume's next backup is due."""
+    due, database = _own_due_at(schedule, record, now), followed_backup(view, record, now)
+    return due if database is None else min(due, database.updated_at)
+
+
+def _own_due_at(schedule: Schedule, record: VolumeBackupRecord, now: datetime) -> datetime:
     if record.order is not None:
         return min(record.order.at, now)
     if is_requested(schedule, record):
@@ -167,25 +193,40 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
         if last is not None and (reason := failed_test(view, volume, last)):
             return replace(status, state=BackupState.DAMAGED, message=reason)
         return replace(status, state=BackupState.PAUSED, message=PAUSED, awaits_take_over=True)
-    due = due_at(schedule, record, now)
+    due = due_at(view, schedule, record, now)
     is_busy = due <= now or record.started_at is not None
     if is_busy and is_lost(view.node(volume.node_id)):
         message = f"its node {volume.hostname} is down"
         return replace(status, state=BackupState.FAILED, message=message, next_at=due)
-    state, message = _judge(record, last, due, now)
+    state, message = _judge(record, last, due, _turn(view, record, due, now), now)
     if state is BackupState.OK and last and (reason := distrust(view, volume, last)):
         state, message = BackupState.DAMAGED, reason
     return replace(status, state=state, message=message, is_busy=is_busy, next_at=due)
 
 
+def _turn(view: View, record: VolumeBackupRecord, due: datetime, now: datetime) -> datetime:
+    """Return since when a backup could run: files wait for the app's dumps."""
+    if now <= due + GRACE:
+        return due
+    for other in records_of_app(view, record.app):
+        if other.started_at and (other.last is None or other.last.method == DUMP):
+            return now
+    database = followed_backup(view, record, now)
+    return due if database is None else max(due, database.updated_at)
+
+
 def _judge(
-    record: VolumeBackupRecord, last: FinishedBackup | None, due: datetime, now: datetime
+    record: VolumeBackupRecord,
+    last: FinishedBackup | None,
+    due: datetime,
+    turn: datetime,
+    now: datetime,
 ) -> tuple[BackupState, str]:
     if record.error:
         return BackupState.PAUSED if record.is_paused else BackupState.FAILED, record.error
     if record.started_at is not None and now > record.started_at + RUNNING_GRACE:
         return BackupState.OVERDUE, f"the backup of {utc_text(record.started_at)} has not ended"
-    if record.started_at is None and now > due + GRACE:
+    if record.started_at is None and now > turn + GRACE:
         return BackupState.OVERDUE, f"the leader has not begun the backup of {utc_text(due)}"
     if last is None:
         return BackupState.WAITING, "its first backup is still to come"

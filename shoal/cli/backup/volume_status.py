@@ -39,6 +39,20 @@ async def wait_for_backups(
     client: Client, path: str, matters: Callable[[VolumeBackup], bool] = lambda _: True
 ) -> VolumeBackupStatus:
     """Return the status once each volume and definition has been seen without a due backup."""
+    status = await _wait_for_each(client, path, matters)
+    dumped = {volume.app for volume in status.volumes if volume.method == "dump"}
+
+    def follows_a_dump(volume: VolumeBackup) -> bool:
+        return matters(volume) and volume.app in dumped and volume.method != "dump"
+
+    if any(volume.is_busy for volume in filter(follows_a_dump, status.volumes)):
+        return await _wait_for_each(client, path, follows_a_dump)  # they ended before it did
+    return status
+
+
+async def _wait_for_each(
+    client: Client, path: str, matters: Callable[[VolumeBackup], bool]
+) -> VolumeBackupStatus:
     done: set[tuple[str, str, str]] = set()
     pace, reminder = Pace(), Reminder()
     while True:

@@ -131,6 +131,7 @@ class Disks:
         self.seconds = JOB_SECONDS
         self._count = 0
         self.doubts: tuple[str, ...] = ()
+        self.warnings: dict[str, tuple[str, ...]] = {}
         self.tested = Tested(checked="1 file")
         self.tests: list[str] = []
         self.testing: list[str] = []
@@ -209,7 +210,7 @@ class Disks:
             await self.put(node, volume, repository.saved[snapshot][1])
 
         await self._work(volume)
-        yield SimpleNamespace(swap=swap, warnings=())
+        yield SimpleNamespace(swap=swap, warnings=self.warnings.get(volume, ()))
 
 
 class BackedUpApps:

@@ -130,3 +130,14 @@ async def test_app_of_which_only_a_one_off_task_is_left_has_no_definition(place)
         view = Draft(own.memory)
         view.apply([Create(make_service(spec=spec))])
         assert definition_statuses(view, own.apps.now()) == []
+
+
+@with_place
+async def test_definition_is_read_with_each_backup_of_a_volume(place) -> None:
+    async with defined_apps(place) as own:
+        await own.deploy(SHOP, FILES, shop_db="rows", shop_files="photos")
+        await own.schedule(cron="@yearly")
+        await asyncio.sleep(HOUR)
+        began = own.apps.now()
+        await own.apps.back_up()
+        assert own.memory.keyed(DefinitionBackup, "shop").checked_at >= began

@@ -1,0 +1,121 @@
+"""Says which volumes of a restore may not fit together. Pure."""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+
+from manager.backup.volumes.catalog import DUMP, Saved, app_backups
+from manager.backup.volumes.volume_users import services_using
+from manager.member_groups import group_of
+from manager.view import View
+from shoal.model.apps.member_groups import MemberGroup
+from shoal.model.defaults import image_of
+from shoal.model.formats.units import go_duration
+from shoal.model.formats.wording import first_names
+from shoal.model.volume_backups import RestoredVolume
+
+_NAMED = 10
+_OWN_SNAPSHOTS = {
+    "etcd": "`etcdctl snapshot save`",
+    "nats": "`nats account backup`",
+    "consul": "`consul snapshot save`",
+    "vault|openbao": "`operator raft snapshot save`",
+    "rabbitmq": "`rabbitmqctl export_definitions`",
+    "mariadb|galera": "`mariadb-dump` or `mariadb-backup` on one member",
+    "mysql|percona": "`mysqldump` on one member",
+    "mongo": "`mongodump --oplog` on one member",
+    "postg|patroni|spilo|timescale": "`pg_basebackup` of the primary",
+    "redis|valkey": "`BGSAVE` on each primary",
+    "elasticsearch|opensearch": "the `_snapshot` API",
+    "cockroach|clickhouse": "the `BACKUP` statement",
+    "cassandra|scylla": "`nodetool snapshot`",
+    "minio": "`mc mirror`",
+}
+
+
+def cautions(
+    view: View, volumes: Sequence[RestoredVolume], saved: Sequence[Saved] = ()
+) -> tuple[str, ...]:
+    """Return the sentences. `saved`, the app's snapshots, tell more than its services do."""
+    return (*_about_older_files(volumes, saved), *_about_members(view, volumes, saved))
+
+
+def _about_older_files(
+    volumes: Sequence[RestoredVolume], saved: Sequence[Saved]
+) -> Iterator[str]:
+    dumps = [volume for volume in volumes if volume.method == DUMP]
+    if (dump := max(dumps, key=lambda volume: volume.taken_at, default=None)) is None:
+        return
+    older = [v for v in volumes if v.method != DUMP and v.taken_at < dump.taken_at]
+    if not older:
+        return
+    names = first_names(sorted({volume.name for volume in older}), _NAMED)
+    span = _span(dump.taken_at - min(volume.taken_at for volume in older))
+    whole = _whole_backup(volumes, [s for s in saved if s.taken_at < dump.taken_at])
+    other = f". Backup {whole} is older, but has its files: choose it with --backup"
+    yield (
+        f"the files of {names} were read up to {span} before the dump of {dump.name}, so its"
+        f" latest rows may refer to missing files{other if whole else ''}"
+    )
+
+
+def _whole_backup(volumes: Sequence[RestoredVolume], saved: Sequence[Saved]) -> str:
+    """Return the ID of the newest backup with all these volumes, and dumps before files."""
+    wanted, runs = (
+        {(v.repository, v.copy) for v in volumes},
+        defaultdict[str, list[Saved]](list),
+    )
+    for entry in saved:
+        if (entry.repository, entry.copy) in wanted and not entry.is_replaced_data:
+            runs[entry.run].append(entry)
+    times = {entry.snapshot: entry.taken_at for entry in saved}
+    for backup in app_backups(entry for run in runs.values() for entry in run):
+        in_order = sorted(backup.volumes, key=lambda volume: times[volume.snapshot])
+        are_files = [volume.method != DUMP for volume in in_order]
+        if len(are_files) == len(wanted) and are_files == sorted(are_files):
+            return backup.id
+    return ""
+
+
+def _about_members(
+    view: View, volumes: Sequence[RestoredVolume], saved: Sequence[Saved]
+) -> Iterator[str]:
+    entries = {entry.snapshot: entry for entry in saved}
+    restored = defaultdict[MemberGroup, list[RestoredVolume]](list)
+    images, covered = dict[MemberGroup, str](), set[str]()
+    for volume in volumes:
+        specs = [service.spec for service in services_using(view, volume.volume)]
+        covered.update(spec.name for spec in specs)
+        found = {group: image_of(spec) for spec in specs if (group := group_of(view, spec))}
+        if not specs and (entry := entries.get(volume.snapshot)) and entry.member_of:
+            found = {MemberGroup(entry.member_of, ()): entry.member_image}
+        images |= found
+        for group in found:
+            restored[group].append(volume)
+    for group, own in sorted(restored.items(), key=lambda item: item[0]):
+        others = [name for name in group.services if name not in covered]
+        yield f"{_disagreement(group.name, own, others)}. {_own_way(images[group])}"
+
+
+def _disagreement(group: str, volumes: Sequence[RestoredVolume], others: Sequence[str]) -> str:
+    names = first_names(sorted({volume.name for volume in volumes}), _NAMED)
+    start = f"the copies of the members of cluster {group} may disagree after the restore"
+    if others:
+        return (
+            f"{start}: it replaces {names}, but not the data of {first_names(others, _NAMED)}."
+            " The others may overwrite a restored member, or it may damage the cluster"
+        )
+    times = [volume.taken_at for volume in volumes]
+    apart = f" (up to {_span(max(times) - min(times))} apart)" if len(volumes) > 1 else ""
+    return f"{start} of {names}, because they were not read at one instant{apart}"
+
+
+def _own_way(image: str) -> str:
+    known = (way for names, way in _OWN_SNAPSHOTS.items() if re.search(names, image))
+    example = next((f", from {way}" for way in known), "")
+    return f"If you have the program's own snapshot{example}, restore that instead"
+
+
+def _span(span: timedelta) -> str:
+    return go_duration(max(round(span.total_seconds()), 1))
