@@ -11,6 +11,9 @@ from shoal.model.errors import Conflict
 from shoal.model.ids import NodeID
 from shoal.model.objects import KeyedObject
 
+DUMP = "dump"
+"""The `method` of a backup that is not a copy of the files."""
+
 
 class VolumeSchedule(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Adds volumes to the `BackupSchedule` with the same key.

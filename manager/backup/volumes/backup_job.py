@@ -8,7 +8,6 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.volumes.catalog import (
-    DUMP,
     MEMBER_IMAGE,
     MEMBER_OF,
     run_id,
@@ -44,6 +43,7 @@ from shoal.model.restore_tests import BackupDoubt
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.take_over import TakenOver
 from shoal.model.volume_backups import (
+    DUMP,
     DatabaseBackup,
     FinishedBackup,
     VolumeBackupRecord,

@@ -9,7 +9,6 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
-from manager.backup.volumes.catalog import DUMP
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import RUNNING_GRACE, Schedule, record_of
 from manager.member_groups import groups_of_app
@@ -17,7 +16,7 @@ from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.view import View, primary_of
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.defaults import image_of
-from shoal.model.volume_backups import VolumeBackupRecord
+from shoal.model.volume_backups import DUMP, VolumeBackupRecord
 from shoal.model.volumes.dump_settings import DumpSettings
 
 _DATABASE = re.compile("postg|pgvector|timescale|mysql|mariadb|percona|mongo|redis|valkey")

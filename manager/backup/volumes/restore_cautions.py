@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from datetime import timedelta
 
-from manager.backup.volumes.catalog import DUMP, Saved, app_backups
+from manager.backup.volumes.catalog import Saved, app_backups
 from manager.backup.volumes.volume_users import services_using
 from manager.member_groups import group_of
 from manager.view import View
@@ -13,7 +13,7 @@ from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.defaults import image_of
 from shoal.model.formats.units import go_duration
 from shoal.model.formats.wording import first_names
-from shoal.model.volume_backups import RestoredVolume
+from shoal.model.volume_backups import DUMP, RestoredVolume
 
 _NAMED = 10
 _OWN_SNAPSHOTS = {

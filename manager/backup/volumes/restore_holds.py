@@ -7,7 +7,6 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.backup import volume_moves
-from manager.backup.volumes.catalog import DUMP
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.restore_plan import is_recreated
 from manager.control.wait_until import wait_until
@@ -16,7 +15,7 @@ from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.unfinished_restores import UnfinishedRestore
-from shoal.model.volume_backups import AppRestore, RestoredVolume
+from shoal.model.volume_backups import DUMP, AppRestore, RestoredVolume
 
 _RENEW_EVERY = HOLD_TIME / 4
 _PATIENCE = timedelta(minutes=2)

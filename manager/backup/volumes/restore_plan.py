@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from manager.backup.replicated_targets import why_not_restored
-from manager.backup.volumes.catalog import DUMP, Saved, newest_of_each, up_to
+from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume
 from manager.backup.volumes.restore_cautions import cautions
 from manager.backup.volumes.restore_starts import missing_images
@@ -30,7 +30,7 @@ from shoal.model.api.volume_backups import (
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, first_names, utc_text
-from shoal.model.volume_backups import AppRestore, RestoredVolume
+from shoal.model.volume_backups import DUMP, AppRestore, RestoredVolume
 
 _Pair = tuple[Saved, AppVolume]
 

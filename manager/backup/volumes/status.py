@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import PAUSED, paused_place
-from manager.backup.volumes.catalog import DUMP
 from manager.backup.volumes.coverage import (
     AppVolume,
     all_volumes,
@@ -28,6 +27,7 @@ from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.formats.wording import utc_text
 from shoal.model.volume_backups import (
+    DUMP,
     AppRestore,
     DatabaseBackup,
     FinishedBackup,
