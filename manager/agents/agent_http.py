@@ -13,9 +13,14 @@ from shoal.common.engine_http.hop import HOP
 from shoal.model.ids import NodeID
 
 
+def node_title(agents: AgentConnector, node: NodeID) -> str:
+    """Return how messages refer to a node."""
+    return f"node {agents.name_of(node) if isinstance(agents, AgentConnections) else node}"
+
+
 def agent_client(agents: AgentConnector, node: NodeID) -> Client:
     """Return a client for a node's agent. Its requests are marked as coming from a manager."""
-    server, connect = f"node {node}", partial(agents.connect, node)
+    server, connect = node_title(agents, node), partial(agents.connect, node)
     if isinstance(agents, AgentConnections):
         return KeepingClient(
             server, connect, manager_headers, agents.kept, agents.route_to(node)

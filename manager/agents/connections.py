@@ -38,14 +38,18 @@ class AgentConnections:
         found = self._memory.node(node)
         return node, found and found.addr, self._context(self._current.get())
 
+    def name_of(self, node: NodeID) -> str:
+        """Return a node's name for messages; the ID of one that was removed."""
+        found = self._memory.node(node)
+        return found.name if found is not None else node
+
     async def connect(self, node: NodeID) -> AgentConnection:
         found = self._memory.node(node)
         if found is None or not found.addr:
-            raise NotFound(f"node {node} has no address in this cluster")
+            raise NotFound(f"node {self.name_of(node)} has no address in this cluster")
         context = self._context(self._current.get())
-        name = found.hostname or node
         address = (self._config.direct(found.addr), self._config.agent_port)
-        return await connect_to_agent(node, name, address, context)
+        return await connect_to_agent(node, found.name, address, context)
 
 
 async def connect_to_agent(

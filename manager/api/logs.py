@@ -14,7 +14,7 @@ import msgspec
 import structlog
 from aiohttp import web
 
-from manager.agents.agent_http import agent_client
+from manager.agents.agent_http import agent_client, node_title
 from manager.api.backend import Backend
 from manager.control.lookup import find_service, find_task
 from shoal.common.engine_http import frames
@@ -190,7 +190,8 @@ class LogCollector:
                 _log.info("task log interrupted", task=task.id, reason=str(error))
                 now = self._memory.task(task.id)
                 if not self._options.follow or now is None or now.ended:
-                    self._missing[f"node {node} is not available: {error}"] = None
+                    title = node_title(self._backend.agents, node)
+                    self._missing[f"{title} is not available: {error}"] = None
                     return
                 await asyncio.sleep(REOPEN_SECONDS)
             else:
@@ -239,9 +240,8 @@ class TaskLogReader:
             if response.status == 404:
                 raise NotFound(f"node {self._node} has no container {self._container}")
             if response.status != 200:
-                raise InvalidArgument(
-                    f"node {self._node} responded with status {response.status}"
-                )
+                title = node_title(backend.agents, self._node)
+                raise InvalidArgument(f"{title} responded with status {response.status}")
             splitter = LineSplitter(terminal=self._options.terminal)
             async for data in response.body:
                 if chunk := self._to_client(splitter, data):

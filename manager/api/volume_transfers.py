@@ -52,8 +52,14 @@ class VolumeTransferHandlers:
 
     @handles(shoal_routes.HOLD_CREATE)
     async def hold(self, call: Call) -> web.StreamResponse:
-        """Create a hold, which stops a volume's tasks for a copy; `check` is a dry run."""
+        """Create a hold, which stops a volume's tasks for a copy; `check` is a dry run.
+
+        With `reboots`, only tell which reboot a move would have to wait for.
+        """
         request, name = await call.body(HoldRequest), self._backend.operations.ids.new()
+        if call.flag("reboots"):
+            reboot = volume_moves.awaited_reboot(self._memory, request)
+            return call.json(HoldStatus(id="", stopped=False, waits_for=reboot))
 
         def decide() -> tuple[Group, HoldStatus]:
             hold = volume_moves.new_hold(self._memory, request, name, self._backend.clock.now())

@@ -27,7 +27,7 @@ from manager.orchestration.scheduler.volume_holds import (
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.sidecars import linked_services
-from manager.view import View, adopted_volumes, primary_of
+from manager.view import View, adopted_volumes, is_shutting_down, primary_of
 from shoal.model.api.volume_transfer import (
     HOLD_TIME,
     HoldRequest,
@@ -40,6 +40,7 @@ from shoal.model.defaults import longest_stop_time
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
+from shoal.model.reboots import ENDED_PHASES, QUEUE, RollingReboot
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import Availability, TaskState
 from shoal.model.unfinished_restores import EmptyVolume, UnfinishedRestore
@@ -68,7 +69,7 @@ def places_of(view: View, volume: str) -> Iterator[VolumePlace]:
                     f"{task.service_spec.name}: {task.status.err or task.status.message}"
                     for task in late
                 ),
-                is_starting=all(map(_is_starting, late)),
+                is_starting=is_shutting_down(view, node.id) or all(map(_is_starting, late)),
                 is_outdated=(node.id, volume) in outdated,
                 is_down=is_lost(node),
                 anonymous=_anonymous_volumes(view, claims),
@@ -115,6 +116,19 @@ def _pending(view: View, claims: list[VolumeClaim]) -> list[Task]:
     ]
 
 
+def awaited_reboot(view: View, request: HoldRequest) -> str:
+    """Return the reboot that a move between these nodes must wait for, or ""."""
+    queue = view.keyed(RollingReboot, QUEUE)
+    entries = queue.nodes if queue is not None and queue.is_running else ()
+    queued = {entry.node_id for entry in entries if entry.phase not in ENDED_PHASES}
+    for node in (find_node(view, name) for name in (request.target, request.source) if name):
+        if node.id in queued:
+            return f"the rolling reboot of {node.name} (see `shoal node reboot --status`)"
+        if is_shutting_down(view, node.id):
+            return f"node {node.name}, which is shutting down or rebooting"
+    return ""
+
+
 def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> VolumeHold:
     """Create a volume hold; refuse a move that would separate a service from its data."""
     volumes = request.volumes
@@ -144,6 +158,8 @@ def new_hold(view: View, request: HoldRequest, name: str, now: datetime) -> Volu
                 f" in {HOLD_TIME.seconds} s"
             )
     if source is not None and target is not None:
+        if reboot := awaited_reboot(view, request):
+            raise Conflict(f"nothing was moved: a move must wait for {reboot}")
         _check_plain(view, volumes, source)
         _check_source(view, volumes, source, target)
         _check_target(view, volumes, source, target)

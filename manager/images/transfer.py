@@ -8,7 +8,7 @@ from typing import Annotated
 
 import msgspec
 
-from manager.agents.agent_http import agent_client
+from manager.agents.agent_http import agent_client, node_title
 from manager.agents.connector import AgentConnector
 from manager.images.hosts import Copy, ImageHosts
 from shoal.common.aio.stalls import awake_timeout
@@ -128,9 +128,10 @@ class ImageTransfer:
         request = Request("GET", build_target(f"/v2/image/{kind}/{digest}"))
         failure: ClusterError = NotFound(f"no node has {digest} any more")
         for copy in copies:
+            node = node_title(self._agents, copy.node)
             async with AsyncExitStack() as stack:
                 try:
-                    async with _in_time(copy):
+                    async with _in_time(node):
                         sending = agent_client(self._agents, copy.node).send(request)
                         response = await stack.enter_async_context(sending)
                         await response.raise_for_status()
@@ -138,33 +139,33 @@ class ImageTransfer:
                     failure = error
                     continue
                 if (size := response.headers.get("content-length", "")).isdecimal():
-                    yield int(size), _verified(response, copy, digest)
+                    yield int(size), _verified(response, node, digest)
                     return
-                failure = Unavailable(f"node {copy.node} sent {digest} without its size")
+                failure = Unavailable(f"{node} sent {digest} without its size")
         raise failure
 
 
-async def _verified(response: Response, copy: Copy, digest: str) -> AsyncIterator[bytes]:
+async def _verified(response: Response, node: str, digest: str) -> AsyncIterator[bytes]:
     state = hashlib.sha256()
     while True:
-        async with _in_time(copy):
+        async with _in_time(node):
             chunk = await anext(response.body, b"")
         if not chunk:
             break
         state.update(chunk)
         yield chunk
     if f"sha256:{state.hexdigest()}" != digest:
-        raise FailedPrecondition(f"the copy of {digest} on node {copy.node} is damaged")
+        raise FailedPrecondition(f"the copy of {digest} on {node} is damaged")
 
 
 @asynccontextmanager
-async def _in_time(copy: Copy) -> AsyncIterator[None]:
+async def _in_time(node: str) -> AsyncIterator[None]:
     try:
         async with awake_timeout(_SILENCE_SECONDS):
             yield
     except TimeoutError as error:
         raise Unavailable(
-            f"node {copy.node} has sent nothing for {_SILENCE_SECONDS:.0f} seconds"
+            f"{node} has sent nothing for {_SILENCE_SECONDS:.0f} seconds"
         ) from error
 
 

@@ -1,7 +1,7 @@
 """What a node's reboot waits for. Each function returns the words after "waits for". Pure."""
 
 from collections.abc import Collection, Iterable, Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import chain
 from shlex import quote
 
@@ -31,15 +31,23 @@ from shoal.model.rollouts import AppRollout
 from shoal.model.states import NodeRole, NodeState, RestartCondition
 from shoal.model.store_health import is_store_down
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
+from shoal.model.volumes.locations import OutdatedCopy
 
 _NAMED = 5
+_MOVE_START = timedelta(minutes=10)
+"""How long a service that does not start after the move of its volume holds up a reboot."""
 
 
 def before_moves(view: View, node: Node, presences: Presences, now: datetime) -> str:
     """Return what must happen before a node's tasks begin to move."""
     if is_shutting_down(view, node.id):
         return f"node {node.name}, which is shutting down"
-    work = chain(_rollouts(view), failed_updates(view, node), _backups_and_restores(view, now))
+    work = chain(
+        _rollouts(view),
+        failed_updates(view, node),
+        _backups_and_restores(view, now),
+        _moved_services(view, now),
+    )
     return before_order(view, node, presences, now) or next(work, "")
 
 
@@ -51,6 +59,7 @@ def before_order(view: View, node: Node, presences: Presences, now: datetime) ->
     return (
         next(_absent_nodes(view, node.id), "")
         or next(_single_copies(view), "")
+        or next(_transfers(view, now, node.id), "")
         or next(_absent_members(view, node.id, presences, now), "")
     )
 
@@ -142,11 +151,23 @@ def _backups_and_restores(view: View, now: datetime) -> Iterator[str]:
     for backup in view.all_keyed(VolumeBackupRecord):
         if backup.started_at is not None:
             yield f"the backup of app {backup.app}"
-    for hold in view.all_keyed(VolumeHold):
-        if hold.until > now:
-            yield f"the transfer of volume {first_names(hold.volumes, _NAMED)}"
+    yield from _transfers(view, now)
     if (status := backup_status(view, now)).is_due and not status.error:
         yield "the backup of the cluster"
+
+
+def _transfers(view: View, now: datetime, node: NodeID | None = None) -> Iterator[str]:
+    for hold in view.all_keyed(VolumeHold):
+        if hold.until > now and node in (None, *hold.nodes):
+            yield f"the transfer of volume {first_names(hold.volumes, _NAMED)}"
+
+
+def _moved_services(view: View, now: datetime) -> Iterator[str]:
+    """A move ends only when its service runs again, which is after its hold has ended."""
+    for copy in view.all_keyed(OutdatedCopy):
+        service = view.service_named(copy.service)
+        if service and now < copy.created_at + _MOVE_START and not _is_healthy(view, service):
+            yield f"service {copy.service} to start after the move of volume {copy.volume}"
 
 
 def returns_after_reboot(service: Service) -> bool:

@@ -25,6 +25,12 @@ async def confirm(lines: Sequence[str], question: str = "Continue?") -> None:
         raise FailedPrecondition("cancelled")
 
 
+async def confirm_deletion(data: Sequence[str], *, is_confirmed: bool) -> None:
+    """On a terminal, ask before this data is deleted. Scripts are not asked."""
+    if data and has_terminal() and not is_confirmed:
+        await confirm(["This deletes for good:", *(f"- {what}" for what in data)], "Delete?")
+
+
 async def confirm_warnings(warnings: Sequence[str], action: str, *, is_confirmed: bool) -> None:
     """Show the warnings, if any, and ask. Without a terminal, raise unless `is_confirmed`."""
     lines = [f"warning: {text}" for text in warnings]

@@ -92,6 +92,11 @@ def is_periodic(spec: ServiceSpec) -> bool:
     return job_schedule(spec) not in ("", shoal_labels.AT_UPDATES)
 
 
+def runs_in_utc(spec: ServiceSpec) -> bool:
+    """Whether a job runs at times, and its schedule names no time zone."""
+    return is_periodic(spec) and not job_schedule(spec).lstrip().startswith(("CRON_TZ=", "TZ="))
+
+
 def is_rebalanced(spec: ServiceSpec, *, default: bool = False) -> bool:
     """Whether `shoal.rebalance` lets tasks move to new or less loaded nodes.
 

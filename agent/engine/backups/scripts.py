@@ -29,6 +29,7 @@ _MARKED_BYTES = 64 << 10
 _ERROR_LINES = 4
 _LINE_LENGTH = 300
 _CAUSE = re.compile(r"\b(ERROR|FATAL|PANIC)\b")
+_TIME = re.compile(r"^\d{4}-\d\d-\d\d[ T][\d:.]+(Z| UTC)? ")
 _SECRET_NAME = re.compile("PASS|PWD|SECRET|TOKEN|AUTH$|KEY$")
 _SHORTEST_SECRET = 4
 
@@ -50,7 +51,7 @@ def variables(env: tuple[str, ...]) -> dict[str, str]:
 
 
 def last_lines(output: str, env: Mapping[str, str]) -> str:
-    """Return the end of a program's messages as one line, without passwords from `env`.
+    """Return the end of a program's messages as one short line, without passwords from `env`.
 
     It has the last error, however many lines of details follow that.
     """
@@ -58,11 +59,13 @@ def last_lines(output: str, env: Mapping[str, str]) -> str:
     for secret in sorted(secrets, key=len, reverse=True):
         if len(secret) >= _SHORTEST_SECRET and not secret.startswith("/"):
             output = output.replace(secret, "***")
-    lines = (" ".join(line.split())[:_LINE_LENGTH] for line in output.splitlines())
-    filled = [line for line in lines if line]
+    lines = (_TIME.sub("", " ".join(line.split())) for line in output.splitlines())
+    filled = [line[:_LINE_LENGTH] for line in lines if line]
     causes, last = list(filter(_CAUSE.search, filled)), filled[-_ERROR_LINES:]
     if causes and causes[-1] not in last:
         last[0] = causes[-1]
+    while len("; ".join(last)) > _LINE_LENGTH:  # later errors only follow from the first
+        last.remove(next((line for line in last if not _CAUSE.search(line)), last[-1]))
     return printable("; ".join(last))
 
 

@@ -40,6 +40,7 @@ from manager.apps.plan.privileges import (
     sources_of_deployer,
 )
 from manager.apps.plan.risks import deploy_risks
+from manager.apps.plan.schedule_notices import schedule_notices
 from manager.apps.plan.stop_notices import stop_notices
 from manager.apps.records.git_deploys import is_from_git
 from manager.apps.records.versions import missing_app
@@ -144,7 +145,7 @@ class Pipeline:
             plan,
             version_changes=(*changes, *plan.version_changes),
             all_changes=(*changes, *plan.all_changes),
-            notices=(*plan.notices, *notices, *stops, *copies),
+            notices=(*plan.notices, *notices, *stops, *copies, *schedule_notices(plan)),
             warnings=(*target.intent.app.warnings, *plan.warnings),
             risks=risks,
         )

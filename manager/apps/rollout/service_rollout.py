@@ -37,7 +37,13 @@ from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import is_job, job_schedule, longest_stop_time, update_rule
+from shoal.model.defaults import (
+    is_job,
+    job_schedule,
+    longest_stop_time,
+    runs_in_utc,
+    update_rule,
+)
 from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.objects import Service
@@ -486,7 +492,7 @@ def _may_roll_back(view: View, service: Service) -> bool:
 def task_detail(tasks: Readiness, service: Service) -> str:
     """Describe a service's tasks for its progress line."""
     if schedule := job_schedule(service.spec):
-        return schedule
+        return f"{schedule} (UTC)" if runs_in_utc(service.spec) else schedule
     count = f"{tasks.ready}/{tasks.desired}"
     if not tasks.coming:
         return count

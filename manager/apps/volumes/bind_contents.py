@@ -103,10 +103,18 @@ class Root(msgspec.Struct, frozen=True, kw_only=True):
             return Images(tracked or current.tracked, current.untracked, edits or current.edits)
         if self.tracked is None and volume is not None and volume.is_file:
             return current
+        if volume is not None and volume.is_file and self._is_newly_tracked(current):
+            return current
         untracked = self._image(self.untracked, untracked=True)
         is_same_data = is_data_image(untracked) and untracked == current.untracked
         edits = current.edits if is_same_data else self._image(self.edits)
         return Images(self._image(self.tracked), untracked, edits)
+
+    def _is_newly_tracked(self, current: Images) -> bool:
+        """Whether Git has begun to track exactly what an earlier deploy sent as untracked."""
+        if self.tracked is None or self.untracked or is_data_image(current.untracked):
+            return False
+        return self.tracked.digest == content_digest(current.untracked)
 
     def _image(self, content: Content | None, *, untracked: bool = False) -> str:
         if content is None:

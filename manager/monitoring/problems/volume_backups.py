@@ -19,8 +19,14 @@ from manager.backup.volumes.status import (
     volume_status,
 )
 from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.volumes import return_to
 from manager.monitoring.problems.wording import listed, sentences
-from manager.orchestration.scheduler.volume_advice import has_running_peer, is_lost
+from manager.orchestration.scheduler.volume_advice import (
+    KeptCopy,
+    has_running_peer,
+    is_lost,
+    kept_copy,
+)
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import APP_BACKUP_CREATE, APP_RESTORE
@@ -203,9 +209,28 @@ def recovery_of(view: View, services: Iterable[str], now: datetime) -> Recovery:
         }
         if affected := names.intersection(name for volume in lost for name in volume.services):
             covered |= affected
-            offers.append(_offer(view, app, lost, now))
+            for copy, volumes in _newer_copies(view, lost):
+                newer = f"Newer than the last backup of {_subject(_names(volumes))} is"
+                offers.append((f"{newer} {copy.title}, which a move has left", return_to(copy)))
+                lost = {volume: at for volume, at in lost.items() if volume not in volumes}
+            if lost:
+                offers.append(_offer(view, app, lost, now))
     actions = tuple(action for _, action in offers if action is not None)
     return Recovery(covered, [sentence for sentence, _ in offers], actions)
+
+
+def _newer_copies(
+    view: View, lost: dict[AppVolume, datetime]
+) -> Iterator[tuple[KeptCopy, list[AppVolume]]]:
+    """Yield the copies that moves have left of lost volumes, if their backups are older."""
+    groups = defaultdict[tuple[str, str], list[AppVolume]](list)
+    for volume, backed_up_at in lost.items():
+        copy = kept_copy(view, (volume.volume,), volume.hostname)
+        if copy is not None and copy.at > backed_up_at:
+            groups[volume.hostname, copy.host].append(volume)
+    for (lost_host, _), volumes in groups.items():
+        if copy := kept_copy(view, {volume.volume for volume in volumes}, lost_host):
+            yield copy, volumes
 
 
 def _offer(

@@ -9,6 +9,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
+from manager.orchestration.scheduler.volume_advice import KeptCopy
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_spec
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
@@ -43,11 +44,18 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if advice.binds:
         label = f"If the app only reads {advice.binds}, add :ro in the Compose file and deploy"
         yield Action(label=label, command="shoal deploy")
+    if advice.kept:
+        yield return_to(advice.kept)
     if advice.restore:
-        label = f"Restore volume {listed(required)} from a backup"
+        label = f"Restore volume {listed(required)} from a {'newer ' * bool(advice.kept)}backup"
         yield Action(label=label, command=advice.restore)
     label = _REPLACE_MEMBER if advice.is_member else START_EMPTY
     yield Action(label=label, command=advice.abandon)
+
+
+def return_to(copy: KeptCopy) -> Action:
+    label = f"Return to {copy.title}, without the changes since then"
+    return Action(label=label, command=copy.command)
 
 
 def left_behind(view: View, facts: Facts) -> Iterator[Problem]:

@@ -1,25 +1,46 @@
 """Suggests commands that unblock a task waiting for its volumes' node. Pure."""
 
 import re
+from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
 from shlex import join, quote
 from typing import NamedTuple
 
 from manager.member_groups import group_of
+from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import can_abandon
 from manager.serving import is_on_down_node
 from manager.view import View
 from manager.volume_writers import has_started
 from shoal.model.apps.project_binds import bind_path, is_data_image, seed_images
 from shoal.model.constraints import first_unmet, label_of, parse_all
+from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
 from shoal.model.volumes.local_volumes import is_named_by_node, volume_mounts
+from shoal.model.volumes.locations import OutdatedCopy
 
 _SEPARATOR = re.compile(r"[\s,]")
+
+
+class KeptCopy(NamedTuple):
+    """The copy that a move left behind at the time `at`, on a node that still responds."""
+
+    host: str
+    at: datetime
+    volumes: tuple[str, ...]
+
+    @property
+    def title(self) -> str:
+        return f"the copy on {self.host} from {utc_text(self.at)}"
+
+    @property
+    def command(self) -> str:
+        return join(("shoal", "volume", "use", *self.volumes, "--node", self.host))
 
 
 class VolumeAdvice(NamedTuple):
@@ -28,6 +49,7 @@ class VolumeAdvice(NamedTuple):
     Attributes:
         move: moves the data to another node; empty if its node is down or removed.
         restore: restores the data from a backup; empty if it can be moved.
+        kept: what a move to the lost node has left; usually newer than any backup.
         abandon: starts the task without the data on the hosts `abandoned`.
         binds: the project's paths that need no volume with `:ro`; empty if that does not help.
         is_member: the node is lost, and other members of the service's cluster run on. Nothing
@@ -40,6 +62,7 @@ class VolumeAdvice(NamedTuple):
     abandoned: str
     binds: str = ""
     is_member: bool = False
+    kept: KeptCopy | None = None
 
     def sentence(self) -> str:
         ways = [f"to move the data: {self.move}"] if self.move else []
@@ -49,7 +72,12 @@ class VolumeAdvice(NamedTuple):
                 " deploy, which keeps the volume"
             )
         otherwise = "if it writes there, " if self.binds else ""
-        if self.restore:
+        if self.kept:
+            ways.append(
+                f"{otherwise}bring the node back, or return to {self.kept.title}:"
+                f" {self.kept.command}; only if you have a newer backup: {self.restore}"
+            )
+        elif self.restore:
             ways.append(f"{otherwise}bring the node back, or restore a backup: {self.restore}")
         if self.is_member:
             ways.append(
@@ -111,7 +139,22 @@ def volume_advice(
         abandoned=", ".join(names),
         binds="" if is_readable else _sent_binds(spec, required),
         is_member=is_member,
+        kept=None if is_readable or is_member else kept_copy(view, volumes, hosts[source]),
     )
+
+
+def kept_copy(view: View, volumes: Collection[str], lost_host: str) -> KeptCopy | None:
+    """Return the newest copy of all these volumes that their move to a lost node has left."""
+    by_node = defaultdict[NodeID, list[OutdatedCopy]](list)
+    for (node, volume), copy in outdated_copies(view).items():
+        if volume in volumes and copy.moved_to == lost_host and _answers(view.node(node)):
+            by_node[node].append(copy)
+    whole = (
+        KeptCopy(copies[0].hostname, min(c.created_at for c in copies), tuple(sorted(volumes)))
+        for copies in by_node.values()
+        if len(copies) == len(volumes)
+    )
+    return max(whole, key=lambda copy: copy.at, default=None)
 
 
 def has_running_peer(view: View, spec: ServiceSpec) -> bool:

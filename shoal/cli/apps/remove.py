@@ -35,7 +35,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="delete its volumes on all nodes, except external ones and those that others use",
     )
     parser.add_argument(
-        "--review", metavar="NAME", help="remove this review app of APP instead, with its data"
+        "--review",
+        metavar="NAME",
+        help="remove this review app of APP instead, and delete its data",
     )
     add_app_argument(parser)
     add_yes_argument(parser)

@@ -59,7 +59,7 @@ def add_commands(commands: Subcommands) -> None:
     for flag, text in (
         ("--deploy", "also deploy the app from its backup: images, files, variables, secrets"),
         ("--lost", "only volumes whose node is down or removed"),
-        ("--no-backup", "do not back up the present data first"),
+        ("--no-backup", "delete the present data without backing it up first"),
         ("--dry-run", "show what would be restored"),
     ):
         parser.add_argument(flag, action="store_true", help=text)

@@ -20,6 +20,7 @@ from shoal.cli.backup.host_volume import ON_A_MANAGER, HostVolume, find_volume, 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.version_check import check_version
+from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
@@ -52,9 +53,8 @@ def add_commands(commands: Subcommands) -> None:
         "--no-size", action="store_true", help="do not measure the volumes, which takes time"
     )
     listing.add_argument("--json", action="store_true", help="print JSON")
-    remove = commands.add_parser(
-        "rm", help="delete volumes and their data, even if a stopped service claims them"
-    )
+    meaning = "delete volumes and their data, even if a stopped service claims them"
+    remove = commands.add_parser("rm", help=meaning, description=meaning)
     remove.add_argument("volumes", metavar="VOLUME", nargs="+", help="such as shop/data")
     where = remove.add_mutually_exclusive_group()
     where.add_argument("--node", metavar="NODE", default="", help="the node that has the copy")
@@ -62,6 +62,7 @@ def add_commands(commands: Subcommands) -> None:
         "--all-nodes", action="store_true", help="delete the copies on all nodes"
     )
     add_app_argument(remove)
+    add_yes_argument(remove)
     for command, action in ((listing, _list), (remove, _remove)):
         add_connection_arguments(command)
         command.set_defaults(action=action)
@@ -162,6 +163,9 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
         or (arguments.all_nodes and any(v.name == name for v in known))
     ]
     found = [copy for name in plain for copy in await _copies(client, name, arguments, known)]
+    data = [f"the data in volume {name}, with all its copies" for name in replicated]
+    data += (f"the data in {volume.title}" for volume in found)
+    await confirm_deletion(data, is_confirmed=arguments.yes)
     for name in replicated:
         await replicated_volumes.remove(client, name)
     for volume in found:

@@ -10,9 +10,11 @@ from msgspec import Struct
 from shoal.cli.apps.exec import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
-from shoal.cli.client.waiting import read_progress
+from shoal.cli.client.waiting import OUTAGE_SECONDS, patiently, read_progress
+from shoal.cli.confirmation import confirm_deletion
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
+from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import (
     HOLD_CREATE,
     HOLD_FINISH,
@@ -101,12 +103,17 @@ class HostVolume(Struct, frozen=True):
             if not self.node:
                 raise FailedPrecondition(f"service {user.service} has to stop: {ON_A_MANAGER}")
 
-    async def check_writable(self, *, force: bool) -> None:
+    async def check_writable(self, *, force: bool, is_confirmed: bool) -> None:
         await self.check_stoppable()
-        if (await self.use()).has_files and not force:
+        if not (await self.use()).has_files:
+            return
+        if not force:
             raise FailedPrecondition(
                 f"{self.title} is not empty: add --force to replace its files"
             )
+        await confirm_deletion(
+            [f"the present files of {self.title}"], is_confirmed=is_confirmed
+        )
 
     async def hook_container(self, wanted: str) -> VolumeUser:
         users = [
@@ -218,6 +225,22 @@ async def find_volume(
         case several:
             hosts = ", ".join(sorted(place.hostname for place in several))
             raise InvalidArgument(f"volume {name} is on {hosts}: choose one with --node")
+
+
+async def wait_for_reboots(client: Client, request: HoldRequest) -> None:
+    """Wait until no node of a move has a reboot before it. Managers before 0.5 never wait."""
+    said, pace, query = "", Pace(), {"check": "1", "reboots": "1"}
+
+    async def ask() -> HoldStatus:
+        return await client.call(
+            "POST", HOLD_CREATE.path(), HoldStatus, body=request, query=query
+        )
+
+    while reboot := (await patiently(ask, OUTAGE_SECONDS)).waits_for:
+        if reboot != said:
+            print(printable(f"Waiting for {reboot}."), file=sys.stderr, flush=True)
+        said = reboot
+        await pace.pause()
 
 
 @asynccontextmanager

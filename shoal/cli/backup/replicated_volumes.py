@@ -13,6 +13,7 @@ from shoal.cli.backup.host_volume import (
     find_volume,
     is_manager,
     places_of,
+    wait_for_reboots,
 )
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments
@@ -32,6 +33,7 @@ from shoal.model.api.replicated_volumes import (
     VolumeState,
 )
 from shoal.model.api.route import Route
+from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 
 _QUIET_SECONDS, _REPEAT_SECONDS = 5.0, 15.0
@@ -146,6 +148,8 @@ async def move(client: Client, names: tuple[str, ...], arguments: argparse.Names
             "--keep and --force are for plain volumes: the old node always keeps a current copy"
             " of a replicated volume, and no other files are replaced"
         )
+    with suppress(FailedPrecondition, InvalidArgument):  # a manager before 0.5 refuses the hold
+        await wait_for_reboots(client, HoldRequest(volumes=names, target=arguments.to))
     request = MoveRequest(volumes=names, to=arguments.to)
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
     _print_effects(plan)

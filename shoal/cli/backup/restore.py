@@ -13,6 +13,7 @@ from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
+from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.api.shoal_routes import BACKUP_RESTORE
@@ -59,8 +60,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--force",
         action="store_true",
         help="restore even on a manager, while managers are running, or if no node would"
-        " reconnect",
+        " reconnect; deletes the cluster state that this host has",
     )
+    add_yes_argument(parser)
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -88,6 +90,9 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
             f"--node and --mesh-port connect a new host to a mesh, and {why}: leave them out"
         )
     else:
+        if arguments.force:
+            changes = "every change to the cluster since the backup, if this host is a manager"
+            await confirm_deletion([changes], is_confirmed=arguments.yes)
         report = await _send(client, snapshot, arguments.advertise_addr, force=arguments.force)
     print(describe(report.contents))
     print(f"Restored: this host is manager {report.node_id}, incarnation {report.incarnation}.")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from shoal.cli.backup import files
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
-from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.confirmation import confirm, confirm_deletion, has_terminal
 from shoal.common.error_text import printable
 from shoal.model.api.schedule_changes import DEFAULT_KEEP, ChangedSchedule, ScheduleChange
 from shoal.model.api.shoal_routes import (
@@ -80,6 +80,11 @@ async def confirmed_change(client: Client, arguments: argparse.Namespace) -> Sch
             "Once they expire, backups fail: run this command again with permanent keys, and"
             " without that variable.",
         )
+    if arguments.keep is not None and has_terminal():
+        present = (await client.get(BACKUP_STATUS.path(), BackupStatus)).schedule
+        if present is not None and 0 < arguments.keep < present.keep:
+            older = f"the cluster's backups beyond the newest {arguments.keep}"
+            await confirm_deletion([older], is_confirmed=arguments.yes)
     change = ScheduleChange(
         cron=None if arguments.cron is None else arguments.cron.strip(),
         keep=arguments.keep,

@@ -4,6 +4,7 @@ import argparse
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from shlex import join
 
 from msgspec.structs import replace
 from multidict import MultiDict
@@ -17,9 +18,11 @@ from shoal.cli.backup.host_volume import (
     outdated,
     places_of,
     services_stopped,
+    wait_for_reboots,
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.confirmation import add_yes_argument
 from shoal.common.backup.encryption import encrypt
 from shoal.model.api.shoal_routes import (
     HOLD_COPY,
@@ -60,9 +63,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     move.add_argument("volumes", metavar="VOLUME", nargs="+", type=volume_name)
     move.add_argument("--to", required=True, metavar="NODE", help="the target node")
-    move.add_argument("--keep", action="store_true", help="keep a copy on the old node")
+    move.add_argument(
+        "--keep",
+        action="store_true",
+        help="keep the copy on the old node instead of deleting it",
+    )
     for command in (restore, move):
-        command.add_argument("--force", action="store_true", help="replace existing files")
+        command.add_argument(
+            "--force", action="store_true", help="delete the files that the target already has"
+        )
+        add_yes_argument(command)
     for command, action in ((backup, _backup), (restore, _restore), (move, _move)):
         for flag, name, metavar, text in _COMMON_FLAGS:
             command.add_argument(flag, dest=name, metavar=metavar, default="", help=text)
@@ -136,7 +146,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     async with files.open_file(arguments) as archive:
         if await files.is_of_cluster(archive):
             raise InvalidArgument(f"{arguments.file} is a cluster backup: see `shoal restore`")
-        await volume.check_writable(force=arguments.force)
+        await volume.check_writable(force=arguments.force, is_confirmed=arguments.yes)
         await volume.run_hook(arguments.before, arguments.hook_user)
         async with services_stopped(
             client, HoldRequest(volumes=(volume.name,), target=volume.node)
@@ -167,6 +177,9 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
     target = await find_volume(client, names[0], arguments.to)
     names = await _with_anonymous_volumes(source, names)
     sources = [replace(source, name=name) for name in names]
+    hold = HoldRequest(volumes=names, source=source.node, target=target.node)
+    if source.node != target.node:
+        await wait_for_reboots(client, hold)
     for volume in sources:
         await volume.check_exists()
     if source.node == target.node:
@@ -174,8 +187,9 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
         return 0
     for volume in sources:
         await volume.check_stoppable()
-        await replace(target, name=volume.name).check_writable(force=arguments.force)
-    hold = HoldRequest(volumes=names, source=source.node, target=target.node)
+        await replace(target, name=volume.name).check_writable(
+            force=arguments.force, is_confirmed=arguments.yes
+        )
     await client.send("POST", HOLD_CREATE.path(), body=hold, query={"check": "1"})
     await source.run_hook(arguments.before, arguments.hook_user)
     async with services_stopped(client, hold) as hold_id:
@@ -187,8 +201,16 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
             )
             await client.send("POST", HOLD_COPY.path(id=hold_id), query=query)
     print(f"Moved {', '.join(names)} to {target.hostname}", flush=True)
-    for name in names:
-        await replace(target, name=name).wait_for_services()
+    try:
+        for name in names:
+            await replace(target, name=name).wait_for_services()
+    except ClusterError:
+        print(
+            f"The copy on {source.hostname} is kept, with the data from before the move. To"
+            f" return to it: shoal volume use {join((*names, '--node', source.hostname))}",
+            file=sys.stderr,
+        )
+        raise
     await target.run_hook(arguments.after, arguments.hook_user)
     for volume in () if arguments.keep else sources:
         await _remove_old_copy(volume)
@@ -226,6 +248,8 @@ async def _use(client: Client, arguments: argparse.Namespace) -> int:
     hold = HoldRequest(
         volumes=names, source=left[0].node_id if left else "", target=target.node
     )
+    if left:
+        await wait_for_reboots(client, hold)
     async with services_stopped(client, hold):
         for volume in copies:
             await client.send("POST", VOLUME_USE.path(), query=volume.query)

@@ -14,6 +14,7 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.waiting import read_progress
+from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.shoal_routes import (
     VOLUME_BACKUPS_OFF,
@@ -44,8 +45,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=parse_retention,
         metavar="PERIOD=N,...",
         help="for how many hours, days, weeks and months a backup of each volume is kept"
-        " (default: hourly=24,daily=7,weekly=4,monthly=6)",
+        " (default: hourly=24,daily=7,weekly=4,monthly=6); older ones are deleted",
     )
+    add_yes_argument(parser)
 
 
 def parse_retention(text: str) -> dict[str, int]:
@@ -85,6 +87,7 @@ async def selection(client: Client, arguments: argparse.Namespace) -> VolumeSele
         return None
     with needing_volume_backups(client):
         present = (await client.get(VOLUME_BACKUPS_STATUS.path(), VolumeBackupStatus)).selection
+    before = present.retention if present is not None else None
     if arguments.volumes is not None:
         retention = present.retention if present is not None else Retention()
         present = VolumeSelection(apps=_apps(arguments.volumes), retention=retention)
@@ -92,6 +95,12 @@ async def selection(client: Client, arguments: argparse.Namespace) -> VolumeSele
         raise InvalidArgument("--retention is for volumes: add --volumes")
     retention = replace(present.retention, **(arguments.retention or {}))
     check_retention(retention)
+    if lost := [
+        f"{period} backups of volumes beyond the newest {count}, after the next backup"
+        for period, count in (arguments.retention or {}).items()
+        if before is not None and count < getattr(before, period)
+    ]:
+        await confirm_deletion(lost, is_confirmed=arguments.yes)
     return replace(present, retention=retention)
 
 

@@ -47,7 +47,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="put a host (m1, w2, ...) behind its own NAT router; repeatable; implies --mesh",
     )
     up.add_argument("--json", action="store_true", help="print the hosts as JSON")
-    _verb(verbs, "down", "remove the sandbox and all its data")
+    _verb(verbs, "down", "delete the sandbox and all its data, without asking")
     ls = _verb(verbs, "ls", "list the hosts of all sandboxes, or of the named one")
     ls.set_defaults(name=None)
     ls.add_argument("--json", action="store_true", help="print the hosts as JSON")

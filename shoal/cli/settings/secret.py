@@ -9,6 +9,7 @@ import msgspec
 from shoal.cli.apps.display import say
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_with_client
+from shoal.cli.confirmation import confirm_deletion, has_terminal
 from shoal.cli.settings.changes import (
     add_change_arguments,
     add_command,
@@ -38,7 +39,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     setting.add_argument("--file", help="store this file unchanged; - for standard input")
     add_change_arguments(setting, "also give it to this service, as /run/secrets/NAME")
-    removing = add_command(commands, "rm", "remove stored secrets", _remove)
+    removing = add_command(commands, "rm", "delete stored secrets and their values", _remove)
     removing.add_argument("names", nargs="+", metavar="NAME")
     add_change_arguments(removing, "only undo `set --service` for this service")
     listing = add_command(commands, "ls", "list secrets and the services they reach", _list)
@@ -63,8 +64,17 @@ def _set(arguments: argparse.Namespace) -> int:
 
 
 def _remove(arguments: argparse.Namespace) -> int:
-    change = SecretsChange(remove=tuple(dict.fromkeys(arguments.names)))
-    return run_with_client(arguments, partial(send_change, change))
+    return run_with_client(arguments, _delete)
+
+
+async def _delete(client: Client, arguments: argparse.Namespace) -> int:
+    names = tuple(dict.fromkeys(arguments.names))
+    if has_terminal() and not arguments.service:  # which only takes them from those services
+        app = await settings_owner(client, arguments)
+        stored = (secret.name for secret in (await list_settings(client, app)).secrets)
+        values = [f"the value of secret {name} of {app}" for name in stored if name in names]
+        await confirm_deletion(values, is_confirmed=arguments.yes)
+    return await send_change(SecretsChange(remove=names), client, arguments)
 
 
 def _list(arguments: argparse.Namespace) -> int:

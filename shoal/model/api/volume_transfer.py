@@ -74,11 +74,13 @@ class HoldStatus(FullJSON, frozen=True, kw_only=True):
     """The response to creating or renewing a hold.
 
     `stop_seconds`: how long the tasks that still use the volumes may take to stop.
+    `waits_for`: with the flag `reboots`, the reboot that must end before a move can begin.
     """
 
     id: str
     stopped: bool
     stop_seconds: float = 0
+    waits_for: str = ""
 
 
 class VolumeHold(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -61,6 +61,17 @@ def test_message_of_a_failed_script_keeps_the_error_before_its_details() -> None
     assert last_lines(output, {}) == "ERROR: no function; HINT: c; QUERY: d; CONTEXT: e"
 
 
+def test_message_of_a_long_log_keeps_the_errors_that_fit_one_line() -> None:
+    lines = (
+        "[Note] " + "a" * 280,
+        "[ERROR] no primary view",
+        "[Note] " + "b" * 280,
+        "[ERROR] Abort",
+    )
+    output = "".join(f"2026-01-31 14:30:00 {line}\n" for line in lines)
+    assert last_lines(output, {}) == "[ERROR] no primary view; [ERROR] Abort"
+
+
 def test_read_error_is_told_from_a_vanished_file_in_both_formats_of_restic() -> None:
     errors = """
 {"error":{"Op":"lstat","Path":"a","Err":2},"during":"archival","item":"/a"}

@@ -396,3 +396,18 @@ async def test_untracked_single_file_gets_read_only_advice(shop: AppCluster) -> 
     (risk,) = (await app.plan(project(web=binding("./site.conf:/site.conf")))).risks
     assert "Git does not track ./site.conf (1" in risk.message
     assert "mount it with :ro" in risk.message
+
+
+@simulated
+async def test_git_add_of_an_unchanged_file_neither_warns_nor_restarts(
+    shop: AppCluster,
+) -> None:
+    app, document = BindProject(shop), project(web=binding("./Caddyfile:/Caddyfile"))
+    app.folder = {"./Caddyfile": Local("no file", "sites", PathKind.FILE)}
+    await app.deploy(document)
+    app.folder = {"./Caddyfile": Local("sites", "", PathKind.FILE)}
+    assert not (await app.plan(document)).risks
+    assert not (await app.deploy(document)).changed
+    app.folder = {"./Caddyfile": Local("more sites", "", PathKind.FILE)}
+    assert not (await app.plan(document)).risks
+    assert (await app.deploy(document)).changed

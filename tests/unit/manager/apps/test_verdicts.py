@@ -182,3 +182,18 @@ async def test_old_task_stops_with_its_own_grace_period(shop: AppCluster) -> Non
     await shop.deploy(project(db=old))
     new = {"image": "db", "deploy": {"update_config": {"order": "stop-first"}}}
     assert (await shop.deploy(project(db=new))).succeeded
+
+
+@simulated
+async def test_deploy_says_once_what_a_schedule_and_a_reboot_ignore(shop: AppCluster) -> None:
+    nightly = {"mode": "replicated-job", "labels": {"shoal.job.schedule": "0 3 * * *"}}
+    document = project(
+        job={"image": "job", "deploy": nightly, "environment": {"TZ": "Europe/Berlin"}},
+        worker={"image": "job", "stop_grace_period": "1h"},
+    )
+    assert (await shop.deploy(document)).succeeded
+    assert "`CRON_TZ=Europe/Berlin 0 3 * * *`" in shop.notices
+    assert "worker may not get its whole stop_grace_period" in shop.notices
+    await shop.deploy(document)
+    assert "CRON_TZ" not in shop.notices
+    assert "stop_grace_period" not in shop.notices

@@ -1,6 +1,7 @@
 """An app is restored in place, on another node, into another app, and on a new cluster."""
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -389,3 +390,26 @@ async def test_status_shows_the_restored_backup_of_a_recreated_app(apps) -> None
     assert [(volume.state, volume.last_at) for volume in volumes] == [
         ("ok", at) for at in taken
     ]
+
+
+@simulated
+async def test_card_of_lost_node_offers_the_newer_of_backup_and_moved_copy(apps) -> None:
+    lost = await lose_database_node(apps)
+    other = next(node for node in apps.memory.nodes() if node.id not in (lost, NODES["m1"]))
+    await apps.disks.put(other.id, "shop_db", "rows from before the move")
+    await apps.disks.report(other.id)
+    for minutes, command in ((5, "shoal volume use shop_db"), (60, "shoal app restore")):
+        copy = OutdatedCopy(
+            id=OutdatedCopy.id_for(f"{other.id}/shop_db"),
+            created_at=apps.now() - timedelta(minutes=minutes),
+            volume="shop_db",
+            node_id=other.id,
+            hostname=other.name,
+            service="shop_db",
+            moved_to=apps.memory.node(lost).name,
+        )
+        await apps.manager.write(Create(copy))
+        commands = [action.command for action in apps.problems()[f"host/{lost}"].actions]
+        assert commands[1].startswith(command)
+        assert commands[2].startswith("shoal node add")
+        await apps.manager.write(*map(Delete, apps.memory.all_keyed(OutdatedCopy)))

@@ -2,13 +2,25 @@
 
 import pytest
 
-from manager.backup.volume_moves import finish, new_hold, places_of, status_of, stopped_hold
+from manager.apps.specs.member_readiness import Presences
+from manager.backup.volume_moves import (
+    awaited_reboot,
+    finish,
+    new_hold,
+    places_of,
+    status_of,
+    stopped_hold,
+)
+from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.control_loop.table import TABLE
+from manager.reboots.obstacles import before_moves, before_order
 from manager.store.tables import Tables
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Decision
 from shoal.model.container import Mount
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound
+from shoal.model.reboots import QUEUE, QueuedNode, RebootPhase, RollingReboot, Selection
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement
 from shoal.model.states import NodeState, TaskState
@@ -109,3 +121,50 @@ def test_restore_on_other_node_moves_service_only_if_its_node_is_down(
 def test_move_that_would_strand_a_service_is_rejected(spec: ServiceSpec, reason: str) -> None:
     with pytest.raises(ClusterError, match=reason):
         new_hold(cluster(spec), MOVE, "h", at(0))
+
+
+def reboot_of(node: str, phase: RebootPhase) -> RollingReboot:
+    return RollingReboot(
+        id=RollingReboot.id_for(QUEUE),
+        uid="q",
+        incarnation=1,
+        selection=Selection.NAMED,
+        nodes=(QueuedNode(node_id=node, name=node, boot_id="b", phase=phase),),
+        since=at(0),
+        deadline=at(900),
+    )
+
+
+@pytest.mark.parametrize("node", ["n1", "n2"])
+def test_move_waits_for_the_reboot_of_either_node(node: str) -> None:
+    view = cluster()
+    view.put(reboot_of(node, RebootPhase.QUEUED))
+    with pytest.raises(Conflict, match=f"the rolling reboot of host-{node}"):
+        new_hold(view, MOVE, "h", at(0))
+    view.put(reboot_of(node, RebootPhase.DONE))
+    assert not awaited_reboot(view, MOVE)
+    view.put(NodeShutdown(id=NodeShutdown.id_for(node), boot_id="b"))
+    assert "shutting down" in awaited_reboot(view, MOVE)
+
+
+def test_reboot_waits_for_a_move_until_its_service_runs_again() -> None:
+    view = held()
+    target = view.node("n2")
+    assert before_order(view, target, Presences(view), at(1)) == "the transfer of volume data"
+    settle(view, Decision(groups=(finish(view, stopped_hold(view, "h"), at(0)),)))
+    assert lead(view) == ["n2"]
+    assert "to start after the move" in before_moves(view, target, Presences(view), at(1))
+    (task,) = (task for task in view.tasks() if task.wanted)
+    view.put(make_task(task.id, make_service(spec=SPEC), node="n2"))
+    assert not before_moves(view, target, Presences(view), at(1))
+
+
+def test_copy_that_a_move_left_is_advised_first_if_the_target_is_lost() -> None:
+    view = held()
+    settle(view, Decision(groups=(finish(view, stopped_hold(view, "h"), at(0)),)))
+    view.put(make_node("n2", state=NodeState.DOWN))
+    lead(view)
+    (task,) = view.pending_tasks()
+    command = "shoal volume use data --node host-n1"
+    assert next(volume_actions(view, task)).command == command
+    assert task.status.err.index(command) < task.status.err.index("volume restore")

@@ -6,7 +6,7 @@ from typing import Any, cast
 
 import pytest
 
-from shoal.cli.backup.host_volume import HostVolume, services_stopped
+from shoal.cli.backup.host_volume import HostVolume, services_stopped, wait_for_reboots
 from shoal.cli.client.api import Client
 from shoal.model.api.volume_transfer import HoldRequest, HoldStatus, VolumePlace
 from shoal.model.errors import Unavailable
@@ -55,3 +55,19 @@ def test_volume_command_waits_for_slow_service_but_not_stuck_one(
     run_virtually(wait(cast("Client", SlowManager(is_allowed=True))))
     with pytest.raises(Unavailable):
         run_virtually(wait(cast("Client", SlowManager(is_allowed=False))))
+
+
+def test_move_waits_for_as_long_as_a_reboot_is_ahead(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    class Rebooting:
+        async def call(self, *_: object, **__: object) -> HoldStatus:
+            is_over = asyncio.get_running_loop().time() >= 1200
+            return HoldStatus(id="", stopped=False, waits_for="" if is_over else "w2")
+
+    async def wait() -> float:
+        await wait_for_reboots(cast("Client", Rebooting()), HoldRequest(volumes=("data",)))
+        return asyncio.get_running_loop().time()
+
+    assert run_virtually(wait()) >= 1200
+    assert capsys.readouterr().err == "Waiting for w2.\n"
