@@ -237,7 +237,8 @@ def assignments_for(
     """Return the complete assignments of one node; empty if the node does not exist.
 
     Ended tasks stay assigned as long as they are in the store, so that the agent keeps their
-    containers and logs.
+    containers and logs. An orphan may still run, unknown to the scheduler, so it is left out:
+    the agent then removes it before it starts another task on its volumes.
     """
     found = view.node(node)
     if found is None:
@@ -246,7 +247,7 @@ def assignments_for(
     secrets: dict[str, Payload] = {}
     configs: dict[str, Payload] = {}
     for task in view.tasks_of_node(node):
-        if task.status.state < TaskState.ASSIGNED:
+        if task.status.state < TaskState.ASSIGNED or task.status.state is TaskState.ORPHANED:
             continue
         made = task_assignments.of(view, task, found, decrypted, drained=drained(task))
         tasks[task.id], resolved = made

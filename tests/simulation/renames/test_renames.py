@@ -1,9 +1,13 @@
 """A volume has one writer through renames, closed clients, rollbacks and changes of leader."""
 
 import asyncio
+from datetime import timedelta
 
 import pytest
 
+from manager.orchestration.orchestrator import task_reaper
+from shoal.model.volumes.locations import VolumeClaim
+from tests.simulation.faults import unplug
 from tests.simulation.releases.scripts import THREE_MANAGERS, replace_leader
 from tests.simulation.releases.users import NO_CANARY
 from tests.simulation.renames.world import APP, simulate
@@ -48,6 +52,21 @@ async def hand_over_with_a_failing_image(world):
     ],
 )
 def test_volume_has_one_writer(script):
+    history = simulate(THREE_MANAGERS, script=script)
+    assert not history.violations, history.report()
+
+
+@pytest.mark.release
+def test_node_that_returns_after_a_day_stops_its_orphan_first(monkeypatch):
+    monkeypatch.setattr(task_reaper, "ORPHANED_AFTER", timedelta(seconds=10))
+
+    async def script(world):
+        await world.developers[APP].deploy(options=NO_CANARY)
+        [claim] = world.truth.view.all_keyed(VolumeClaim)
+        await unplug(world, claim.node_id, 60)
+        await asyncio.sleep(30)
+        assert any("ORPHANED" in line for line in world.trace)
+
     history = simulate(THREE_MANAGERS, script=script)
     assert not history.violations, history.report()
 
