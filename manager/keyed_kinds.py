@@ -92,6 +92,7 @@ from shoal.model.volumes.locations import (
     OutdatedCopy,
     VolumeClaim,
 )
+from shoal.model.volumes.written_volumes import AppImageVolumes, NodeWrittenVolumes
 
 
 class Owner(Enum):
@@ -153,6 +154,7 @@ KINDS = (
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
     Kind(SettingsHold, Owner.APP, Lifetime.DATA),
@@ -182,6 +184,7 @@ KINDS = (
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeHolder, Owner.NODE, Lifetime.OWNER),
     Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
+    Kind(NodeWrittenVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeReplication, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMachine, Owner.NODE, Lifetime.OWNER),

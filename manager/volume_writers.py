@@ -18,6 +18,7 @@ from shoal.model.states import TaskState, UpdateOrder
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
 from shoal.model.volumes.data_mounts import Storage, data_mounts, storage_of
+from shoal.model.volumes.locations import NodeVolumeDetails
 
 STOP_MARGIN = timedelta(seconds=45)
 """Extra time for a task to end beyond its stop grace period: for connection draining, for
@@ -109,12 +110,24 @@ def _given_up(view: View, task: Task, node: Node, rival_created_at: datetime) ->
         and task.updated_at <= rival_created_at
         and not any(other.wanted for other in view.tasks_of_service(service.id))
     ):
-        return _written(task, task.service_spec, node)
+        return [*_written(task, task.service_spec, node), *_anonymous(view, task, node)]
     starts_first = update_rule(task.service_spec).order is UpdateOrder.START_FIRST
     if starts_first or task.spec_version == service.spec_version:
         return []
     kept = _written(task, service.spec, node)
     return [s for s in _written(task, task.service_spec, node) if not _overlaps(s, kept)]
+
+
+def _anonymous(view: View, task: Task, node: Node) -> list[Storage]:
+    """Return a task's anonymous volumes, which another service can mount by their names."""
+    known = view.keyed(NodeVolumeDetails, node.id)
+    reports = known.details.tasks if known is not None and known.details is not None else ()
+    return [
+        Storage("volume", name)
+        for report in reports
+        if report.task_id == task.id
+        for name in report.names.values()
+    ]
 
 
 def _is_in_use(view: View, task: Task, storage: Storage, node: Node) -> bool:

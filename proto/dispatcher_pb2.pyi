@@ -358,6 +358,7 @@ class VolumeReport(_message.Message):
     OTHER_FIELD_NUMBER: _builtins.int
     DETAILS_FIELD_NUMBER: _builtins.int
     REPLICATION_FIELD_NUMBER: _builtins.int
+    WRITTEN_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def local(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """On its own disk."""
@@ -372,6 +373,10 @@ class VolumeReport(_message.Message):
 
     @_builtins.property
     def replication(self) -> _types_pb2.ReplicationReport: ...
+    @_builtins.property
+    def written(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The anonymous volumes that its tasks have written to. Since version 0.5."""
+
     def __init__(
         self,
         *,
@@ -379,10 +384,11 @@ class VolumeReport(_message.Message):
         other: _abc.Iterable[_builtins.str] | None = ...,
         details: Global___VolumeDetails | None = ...,
         replication: _types_pb2.ReplicationReport | None = ...,
+        written: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "replication", b"replication"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "local", b"local", "other", b"other", "replication", b"replication"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["details", b"details", "local", b"local", "other", b"other", "replication", b"replication", "written", b"written"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -1,4 +1,4 @@
-"""Background tasks of a running container: health checks, log rotation, OOM detection."""
+"""Background tasks of a running container: health checks, log rotation, watches."""
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
@@ -16,11 +16,13 @@ from agent.engine.health.health_check import Health
 from agent.engine.health.prober import EarlyProbes, Prober, ProbeRunner, Trial
 from agent.engine.log_forwarding import LogForwarding
 from agent.engine.log_settings import rotation
+from agent.engine.volume_writes import VolumeWrites
 from agent.logs.rotation import Rotator
 from agent.network.listening_sockets import listens_only_locally
 from agent.runtime.oci import conmon
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
+from agent.volumes.local_driver import Volumes
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import Clock
 from shoal.common.linux import inotify
@@ -41,6 +43,7 @@ class BackgroundTasks:
         clock: Clock,
         watches: Inotify,
         log_forwarding: LogForwarding,
+        volumes: Volumes,
     ) -> None:
         self._runtime = runtime
         self._preparer = preparer
@@ -48,6 +51,7 @@ class BackgroundTasks:
         self._clock = clock
         self._watches = watches
         self._log_forwarding = log_forwarding
+        self._writes = VolumeWrites(volumes, watches)
 
     def reset_health(self, container: Container) -> None:
         """Reset the container's health before a run.
@@ -93,6 +97,8 @@ class BackgroundTasks:
         config = container.record.config
         if health_check.command(config.healthcheck, config.shell) is not None:
             coroutines.append(self._check_health(container))
+        paths = self._writes.paths_to_watch(container.record)
+        coroutines += (self._writes.watch(container, path) for path in paths)
         return coroutines
 
     async def _log_failure(self, work: Any, container: Container) -> None:

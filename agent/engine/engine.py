@@ -197,7 +197,9 @@ class Engine:
         return Lifecycle(
             runtime,
             ContainerStarter(runtime, self.networking, preparer, self.network_endpoints, logs),
-            BackgroundTasks(runtime, preparer, self.events, self._clock, self.watches, logs),
+            BackgroundTasks(
+                runtime, preparer, self.events, self._clock, self.watches, logs, self.volumes
+            ),
             self._remover,
             self.events,
             self._clock,

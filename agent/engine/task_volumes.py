@@ -6,6 +6,7 @@ from shlex import quote
 
 from agent.engine.container import Container
 from agent.engine.engine import Engine
+from agent.engine.volume_writes import anonymous_mounts
 from agent.plugins.shares import ShareNotMounted
 from agent.runtime.task_controller import RuntimeFailure
 from agent.task_delays import delayed_by, report_delay
@@ -28,7 +29,9 @@ def report(engine: Engine) -> HostVolumes:
     details = VolumeDetails(
         host_mounts=engine.volumes.host_mounts, tasks=tuple(of_tasks(engine))
     )
-    return HostVolumes(local=names.local, other=names.other, details=details)
+    in_use = {name for task in details.tasks for name in task.names.values()}
+    written = tuple(sorted(in_use & engine.volumes.written))
+    return HostVolumes(local=names.local, other=names.other, details=details, written=written)
 
 
 def check_not_outdated(engine: Engine, task: AssignedTask) -> None:
@@ -103,12 +106,4 @@ def of_tasks(engine: Engine) -> Iterator[TaskVolumes]:
 
 
 def _anonymous(engine: Engine, container: Container) -> dict[str, str]:
-    """Return the container's anonymous plain local volumes, by mount path."""
-    record = container.record
-    return {
-        mount.destination: mount.name
-        for mount in record.mounts
-        if mount.type == "volume"
-        and engine.volumes.is_adoptable(mount.name)
-        and all(mount.name != named.source for named in record.host_config.mounts)
-    }
+    return anonymous_mounts(engine.volumes, container.record)

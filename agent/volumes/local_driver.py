@@ -65,7 +65,9 @@ class Volumes:
         closed: by volume name, why the replicator lets nothing new use it.
         changing: likewise, for a volume whose directory or placeholder is being replaced.
         children: runs work on the files of replicated volumes.
-        created: called, in any thread, after `ensure` or a plugin has added a named volume.
+        written: the anonymous volumes that tasks are known to have written to.
+        created: called, in any thread, after `ensure` or a plugin has added a named volume, and
+            after a volume's first write.
     """
 
     def __init__(
@@ -83,6 +85,7 @@ class Volumes:
             with contextlib.suppress(InvalidArgument):  # such as lost+found
                 check_volume(entry.name, "", {})
                 self._load(entry.name)
+        self.written: set[str] = set()
         self.closed: dict[str, str] = {}
         self.changing: dict[str, str] = {}
         self.children = ChildCalls()
@@ -156,6 +159,10 @@ class Volumes:
         """Whether a volume is anonymous, and has its data on this host's disk."""
         volume = self._volumes.get(name)
         return volume is not None and volume.anonymous and not volume.options
+
+    def note_written(self, name: str) -> None:
+        self.written.add(name)
+        self.created()
 
     def adopted_by(self, service: str) -> dict[str, str]:
         """Return the anonymous volumes that a service's new task reuses, by mount path."""
@@ -383,6 +390,7 @@ class Volumes:
                 raise NotFound(f"get {name}: no such volume")
             self._changes += 1
             self.outdated.pop(name, None)
+            self.written.discard(name)
             with contextlib.suppress(OSError):  # it is gone, or something is mounted there
                 directory = directory.rename(self.directory / f"{_REMOVED}{new_hex_id()}")
             delete_record(directory)  # not earlier: data without a record counts as damage

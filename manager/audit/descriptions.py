@@ -75,6 +75,7 @@ from shoal.model.states import UpdateState
 from shoal.model.take_over import TakenOver
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
+from shoal.model.volumes.written_volumes import AppImageVolumes
 
 _BOOKKEEPING = frozenset({"version", "guard", "created at", "updated at", "spec", "stamp"})
 _DEPLOY_ENDS = {VersionState.DEPLOYED: "finish", VersionState.FAILED: "fail"}
@@ -100,7 +101,7 @@ _NOT_LOGGED = (
     *(AppPlacement, PortAddresses),
     *(DeployerImages, OneOff, ServiceStop, ServiceScale),
     *(AppBinds, AddressPlan, AppEdits, AppOrigin),
-    *(RebalancedServices, AppRollout, AppLedger, RolloutCheck),
+    *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),

@@ -33,6 +33,7 @@ from manager.store.keys import (
     session_key,
     volume_details_key,
     volumes_key,
+    written_volumes_key,
 )
 from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
@@ -55,6 +56,7 @@ from shoal.model.volumes.locations import (
     NodeVolumes,
     VolumeReport,
 )
+from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 _log = structlog.get_logger(__name__)
 
@@ -475,4 +477,7 @@ def _report_writes(
         details = NodeVolumeDetails(id=NodeVolumeDetails.id_for(node), details=volumes.details)
         writes.append(Put(volumes_key(node).encode(), encode(record)))
         writes.append(Put(volume_details_key(node).encode(), encode(details)))
+    if volumes is not None and volumes.written:  # what an earlier report says stays true
+        written = NodeWrittenVolumes(id=NodeWrittenVolumes.id_for(node), names=volumes.written)
+        writes.append(Put(written_volumes_key(node).encode(), encode(written)))
     return writes

@@ -124,9 +124,10 @@ def _anonymous(view: View) -> Iterator[tuple[NodeID, ClaimedVolume]]:
         if (record := view.keyed(AnonymousVolumes, service.id)) is None:
             continue
         is_adopted = adopted_volumes(view, service) is not None
+        node = node_of_copy(view, record.node_id, record.hostname)  # its host may have rejoined
         for path, name in sorted(record.names.items()):
             yield (
-                record.node_id,
+                node.id if node is not None else record.node_id,
                 ClaimedVolume(
                     name=name, service=service.spec.name, adopted_at=path if is_adopted else ""
                 ),

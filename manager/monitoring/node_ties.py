@@ -5,6 +5,7 @@ from shlex import join
 from typing import NamedTuple
 
 from manager.apps.volumes.bind_advice import is_data_file
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.filters import demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.path_pins import path_rules, pins_of
@@ -20,6 +21,7 @@ from shoal.model.apps.versions import app_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
+from shoal.model.shoal_labels import UNPIN_PATHS
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.copies_label import mount_obstacle, service_obstacle
 from shoal.model.volumes.local_volumes import volume_mounts
@@ -59,7 +61,16 @@ class NodeTies:
         elsewhere = {*report_of(view, node).other, *(volume.name for volume in copied)}
         if plain := tuple(name for name in names if name not in elsewhere):
             yield Tie(_is_there("volume", plain), self._volume_fix(spec, plain), plain)
-        if adopted := adopted_volumes(view, view.service(task.service_id)):
+        service = view.service(task.service_id)
+        if written := pinning_paths(view, service):
+            yield Tie(
+                f"its data in {first_names(list(written), _NAMED)} is there, in an anonymous"
+                " volume",
+                "keep that data in a named volume, and replicate that; or, if it does not"
+                f" matter, set the label {UNPIN_PATHS}={','.join(written)}",
+                tuple(written.values()),
+            )
+        elif adopted := adopted_volumes(view, service):
             paths = first_names(sorted(adopted.names), _NAMED)
             yield Tie(
                 f"the anonymous volume at {paths} is there; elsewhere it starts empty",

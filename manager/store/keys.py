@@ -50,6 +50,7 @@ from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import NodeMachine
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.volumes.locations import NodeVolumeDetails, NodeVolumes
+from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 ROOT = "shoal/"
 LEADER_KEY = b"leader"
@@ -108,6 +109,10 @@ def replication_key(node: str) -> str:
 
 def volume_details_key(node: str) -> str:
     return ROOT + NodeVolumeDetails.id_for(node)
+
+
+def written_volumes_key(node: str) -> str:
+    return ROOT + NodeWrittenVolumes.id_for(node)
 
 
 def mesh_report_key(node: str) -> str:

@@ -5,6 +5,7 @@ label is refused instead of ignored. `validate.service` checks which service mod
 label.
 """
 
+import posixpath
 from collections.abc import Callable, Mapping
 from datetime import timedelta
 
@@ -38,6 +39,7 @@ REPLACE = "shoal.replace"
 BACKUP_EXCLUDE = "shoal.backup.exclude"
 ABANDON_VOLUMES = "shoal.volumes.abandon"
 PIN_VOLUMES = "shoal.volumes.pin"
+UNPIN_PATHS = "shoal.volumes.unpin"
 SHARE_VOLUMES = "shoal.volumes.share"
 COPIES = "shoal.volumes.copies"
 INITIAL_SIZE = "shoal.volumes.size"
@@ -97,6 +99,12 @@ def abandoned_hosts(labels: Mapping[str, str]) -> list[str]:
     return labels.get(ABANDON_VOLUMES, "").lower().replace(",", " ").split()
 
 
+def unpinned_paths(labels: Mapping[str, str]) -> list[str]:
+    """Return the container paths whose anonymous volumes do not pin the service."""
+    words = (word.strip() for word in labels.get(UNPIN_PATHS, "").split(","))
+    return [posixpath.normpath(word) for word in words if word]
+
+
 def backup_exclusions(labels: Mapping[str, str]) -> list[str]:
     """Return the volume names and container paths to leave out of backups; `true` is all."""
     words = (word.strip() for word in labels.get(BACKUP_EXCLUDE, "").split(","))
@@ -107,6 +115,13 @@ def _exclusions_correction(_: str, text: str) -> str:
     if text.strip(", \t\r\n"):
         return ""
     return "expected true, or volume names or container paths, such as cache,/var/tmp"
+
+
+def _paths_correction(name: str, text: str) -> str:
+    paths = unpinned_paths({name: text})
+    if paths and all(path.startswith("/") for path in paths):
+        return ""
+    return "expected the container paths of anonymous volumes, such as /logs,/app/node_modules"
 
 
 def _hosts_correction(name: str, text: str) -> str:
@@ -189,6 +204,7 @@ OF_SERVICES: Mapping[str, Check] = {
     BACKUP_EXCLUDE: _exclusions_correction,
     ABANDON_VOLUMES: _hosts_correction,
     PIN_VOLUMES: _bool_correction,
+    UNPIN_PATHS: _paths_correction,
     SHARE_VOLUMES: _bool_correction,
     DUMP_COMMAND: _command_correction,
     LOAD_COMMAND: _command_correction,

@@ -61,7 +61,7 @@ def test_volumes_survive_update_scale_to_zero_and_prune(
     db |= on("node.hostname==w1")
     files = "/image/n /named/n /anonymous/n"
     said = deploy(cluster, tmp_path, db, volumes={"data": {}})
-    assert "VOLUME /image, which is kept across updates on w1" in said
+    assert "anonymous volumes of db (/anonymous /image): once a service has written" in said
     inside(cluster, "w1", "vault_db", f"for file in {files}; do echo 7 >$file; done")
     deploy(cluster, tmp_path, db | {"environment": {"V": "2"}}, volumes={"data": {}})
     assert inside(cluster, "w1", "vault_db", f"echo $V; cat {files}").split() == [*"2777"]
@@ -163,6 +163,9 @@ def test_stale_volume_is_not_reused_after_node_loss_or_restore(
     )
     assert "Restored volume books on m1" in run("volume", "restore", "books", archive)
     assert inside(pair, "m1", "books", "cat /v/n; echo new >/v/n") == "old"
+    start_empty = "docker service update --label-add shoal.volumes.abandon=w1 vault_db"
+    assert start_empty in shoal(pair, "m1", "status", status=1)
+    docker(*start_empty.split()[1:], "--detach")
     assert inside(pair, "m1", "vault_db", "ls /anonymous") == ""
 
     pair.sandbox("start", "w1")

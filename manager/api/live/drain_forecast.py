@@ -9,15 +9,18 @@ from msgspec.structs import replace
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.specs.drain_risks import drain_risks
 from manager.monitoring.problems.quorum import quorum_of
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.serving import gets_requests
 from manager.store.tables import Tables
 from manager.view import View, public_addresses_of
 from shoal.model.api.hosts import HostForecast, ServiceForecast
-from shoal.model.changes import Update
+from shoal.model.changes import Delete, Update
 from shoal.model.defaults import ingress_ports, is_job, moves_start_first
 from shoal.model.ids import IdSource
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.volumes.locations import VolumeClaim
+from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 
 def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:
@@ -29,8 +32,29 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
     notices = (notice, "It stays a manager.") if node.manager else (notice,)
     services = _services(today, simulation.view, drained)
     return HostForecast(
-        services=services, loses_quorum=False, notices=notices, risks=drain_risks(today, node)
+        services=services,
+        loses_quorum=False,
+        notices=notices,
+        risks=drain_risks(today, node),
+        staying=_staying(simulation, node),
     )
+
+
+def _staying(drained: Simulation, node: Node) -> tuple[str, ...]:
+    """Return the waiting services that would start if written anonymous volumes did not pin.
+
+    This continues the simulation.
+    """
+    view = drained.view
+    pinning = {name for s in view.services() for name in pinning_paths(view, s).values()}
+    claims = [
+        c for c in view.all_keyed(VolumeClaim) if c.node_id == node.id and c.volume in pinning
+    ]
+    if not claims:
+        return ()
+    waiting = {task.service_spec.name for task in view.pending_tasks()}
+    drained.run([*map(Delete, claims), *map(Delete, view.all_keyed(NodeWrittenVolumes))])
+    return tuple(sorted(waiting - {task.service_spec.name for task in view.pending_tasks()}))
 
 
 def loss_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> HostForecast:

@@ -318,6 +318,7 @@ class Deployer:
         app, number = plan.version.app, plan.version.number
         follower = Follower(self._operations, self._ask_agent, app, number, notices, lines)
         follower.has_work = bool(plan.services)
+        follower.records = AppRecords(self._operations, self._clock, app)
         return follower
 
     async def _record(self, intent: Intent, plan: DeployPlan) -> None:
@@ -326,6 +327,7 @@ class Deployer:
             await records.set_origin(intent.origin)
         if isinstance(intent, Deploy):
             await records.rebalance(intent.app.services.keys())
+            await records.pin_written_volumes()
         if isinstance(intent, Edit | Scale):
             await records.record_edits([step.spec_change for step in plan.services])
 

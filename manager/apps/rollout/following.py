@@ -1,4 +1,4 @@
-"""Streams a stored rollout to a client, on any manager. It changes nothing."""
+"""Streams a stored rollout to a client, on any manager. It changes nothing of it."""
 
 import asyncio
 from collections.abc import Iterable, Iterator
@@ -16,6 +16,7 @@ from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLi
 from manager.apps.rollout.results import stopped
 from manager.apps.rollout.service_rollout import progress_of, task_detail
 from manager.apps.specs.readiness import readiness_of
+from manager.apps.state.app_records import AppRecords
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import (
     canaries_of,
@@ -27,7 +28,11 @@ from manager.apps.status.canaries import (
 from manager.apps.volumes.bind_notices import left_out_notices
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.apps.volumes.hidden_files import hidden_file_warnings
-from manager.apps.volumes.image_volumes import image_volume_notices
+from manager.apps.volumes.image_volumes import (
+    image_volume_notices,
+    left_data_notices,
+    unannounced_volumes,
+)
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
@@ -56,6 +61,8 @@ class Follower:
         notices: those of the request's plan. They come first, and then the lines in `objects`.
         has_work: false if the request was a change of settings that affects no service.
         volumes: gives the last lines, about the volumes that the rollout has created.
+        records: stores the notices that are printed only once. Only the follower of the request
+            that began the rollout has it, and prints those.
         email: the request's address for certificates. If the rollout has not used it, as for a
             deployer, the verdict leaves the check to the client.
     """
@@ -82,6 +89,7 @@ class Follower:
         self.email = ""
         self.has_work = True
         self.volumes: VolumeRows | None = None
+        self.records: AppRecords | None = None
 
     @property
     def rollout(self) -> AppRollout | None:
@@ -120,8 +128,8 @@ class Follower:
         for line in self.volumes.progress(self._memory) if self.volumes else ():
             await send(DeployEvent(progress=line))
         steps = self._steps()
-        kept = {name for name, step in steps.items() if step.action == Action.KEEP}
-        for notice in await image_volume_notices(self._memory, steps, self._ask_agent, kept):
+        await self._announce_image_volumes(send)
+        for notice in left_data_notices(self._memory, steps):
             await send(DeployEvent(notice=notice))
         hidden = await hidden_file_warnings(self._memory, steps, self._ask_agent)
         for notice in (*await self._left_out_notices(), *warning_notices(hidden)):
@@ -130,6 +138,16 @@ class Follower:
             await send(DeployEvent(verdict=verdict))
         else:
             await send_check(send, verdict, partial(self._show_check, self._check, verdict))
+
+    async def _announce_image_volumes(self, send: Send) -> None:
+        if self.records is None:
+            return
+        steps = self._steps()
+        kept = {name for name, step in steps.items() if step.action == Action.KEEP}
+        if volumes := await unannounced_volumes(self._memory, steps, self._ask_agent, kept):
+            for notice in image_volume_notices(self._memory, volumes):
+                await send(DeployEvent(notice=notice))
+            await self.records.note_announced(volumes)
 
     async def _show_check(
         self, check: RolloutCheck, verdict: Verdict, display: Display

@@ -6,6 +6,7 @@ from shlex import quote
 from manager.apps.specs.service_risks import adopted_paths
 from manager.member_groups import group_of
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
@@ -139,11 +140,13 @@ def _effects(view: View, service: Service, task: Task, node: Node) -> Iterator[s
         if why := next(filter(None, (why_no_failover(view, v) for v in copied)), ""):
             yield f"it stops until another node can take over its replicated volumes: {why}"
             return
-    if volumes and not {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels)):
-        yield (
-            f"it stops until {host} is active again, because its volume {volumes[0]} is there."
-            f" {_advice(view, service, volumes, node)}"
-        )
+    written = pinning_paths(view, service)
+    is_abandoned = {host.lower(), node.id} & set(abandoned_hosts(service.spec.labels))
+    if (volumes or written) and not is_abandoned:
+        what = f"volume {volumes[0]}" if volumes else f"data in {min(written)}"
+        # `shoal volume move` adds the service's other anonymous volumes.
+        advice = _advice(view, service, volumes or (written[min(written)],), node)
+        yield f"it stops until {host} is active again, because its {what} is there. {advice}"
         return
     if pins := pins_of(view, service.spec):
         yield (

@@ -21,6 +21,7 @@ from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.rebalancing import RebalancedServices
 from shoal.model.rollouts import AppRollout
+from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 
 _log = structlog.get_logger(__name__)
 
@@ -75,6 +76,29 @@ class AppRecords:
             if stored.names == names:
                 return None
             return Update(replace(stored, names=names, updated_at=now))
+
+        await self._write(decide)
+
+    async def pin_written_volumes(self) -> None:
+        """Let written anonymous volumes pin the app's services from now on."""
+
+        def decide() -> Change | None:
+            if self._memory.keyed(AppImageVolumes, self._app) is not None:
+                return None
+            identity, now = AppImageVolumes.id_for(self._app), self._clock.now()
+            return Create(AppImageVolumes(id=identity, created_at=now, updated_at=now))
+
+        await self._write(decide)
+
+    async def note_announced(self, volumes: Collection[ImageVolume]) -> None:
+        """Record that a deploy has printed its notice about these volumes."""
+
+        def decide() -> Change | None:
+            if (stored := self._memory.keyed(AppImageVolumes, self._app)) is None:
+                return None
+            kept = (old for old in stored.announced if self._memory.service_named(old.service))
+            announced = tuple(dict.fromkeys((*kept, *volumes)))
+            return Update(replace(stored, announced=announced, updated_at=self._clock.now()))
 
         await self._write(decide)
 

@@ -1,27 +1,29 @@
-"""Warns about an image's VOLUME paths that have no mount in the service's spec.
+"""A deploy's notices about anonymous volumes, such as those of an image's VOLUME.
 
-Such an anonymous volume survives an update only for a single replica on the same node. Only a
-task's node is certain to have the image, so it is queried once the task runs.
+Each is announced once. The managers know the volumes that a single replica keeps. For other
+services only a task's node is certain to have the image, so it is queried once the task runs.
 """
 
 import asyncio
 import posixpath
-from collections.abc import Container, Iterable, Sequence
+from collections import defaultdict
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 import msgspec
 import structlog
 
 from manager.agents.node_queries import AskAgent
+from manager.orchestration.scheduler.anonymous_claims import pins_once_written
 from manager.serving import is_wanted_and_running
-from manager.view import View, adopted_volumes
+from manager.view import View, adopted_volumes, has_one_pinned_replica
 from shoal.common.clock import monotonic
-from shoal.model.apps.versions import short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.objects import Service, Task
-from shoal.model.shoal_labels import PIN_VOLUMES
-from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.shoal_labels import PIN_VOLUMES, UNPIN_PATHS, is_on
 from shoal.model.volumes.locations import OutdatedCopy
+from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 
 _log = structlog.get_logger(__name__)
 
@@ -38,50 +40,73 @@ class _Container(SwarmJSON, frozen=True):
     mounts: tuple[_Mount, ...] | None
 
 
-async def image_volume_notices(
+async def unannounced_volumes(
     view: View, names: Iterable[str], ask: AskAgent, unchanged: Container[str] = ()
-) -> list[str]:
-    """Return a notice for each changed service with an unmounted VOLUME, if nodes respond."""
-    notices = []
+) -> list[ImageVolume]:
+    """Return the volumes that may hold data and had no notice yet, as far as nodes respond."""
+    found: list[ImageVolume] = []
     deadline = monotonic() + _SECONDS
     for service in filter(None, map(view.service_named, names)):
-        task = next(filter(is_wanted_and_running, view.tasks_of_service(service.id)), None)
-        if task is None:
+        spec, task = service.spec, _running_task(view, service)
+        record = view.keyed(AppImageVolumes, app_of(spec.labels))
+        if record is None or not is_on(spec.labels, PIN_VOLUMES, default=True):
             continue
-        try:
-            async with asyncio.timeout_at(deadline):
-                paths = (
-                    [] if service.spec.name in unchanged else await _unlisted_volumes(task, ask)
-                )
-        except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
-            _log.info("failed to read the image's volumes", task=task.id, reason=repr(error))
+        adopted = adopted_volumes(view, service)
+        paths = sorted(adopted.names) if adopted is not None else []
+        if adopted is None and task is not None and spec.name not in unchanged:
+            try:
+                async with asyncio.timeout_at(deadline):
+                    paths = await _unlisted_volumes(task, ask)
+            except (ClusterError, TimeoutError, msgspec.MsgspecError) as error:
+                _log.info("failed to read image's volumes", task=task.id, reason=repr(error))
+        volumes = (
+            ImageVolume(service=spec.name, path=path, is_kept=has_one_pinned_replica(spec))
+            for path in paths
+            if pins_once_written(view, spec, path)
+        )
+        found += (volume for volume in volumes if volume not in record.announced)
+    return found
+
+
+def image_volume_notices(view: View, volumes: Sequence[ImageVolume]) -> Iterator[str]:
+    """Yield one notice for the volumes that are kept, and one for the others."""
+    if kept := _listed(view, (volume for volume in volumes if volume.is_kept)):
+        yield (
+            f"anonymous volumes of {kept}: once a service has written there, it waits for that"
+            " node instead of starting empty elsewhere. For a path without data, set the label"
+            f" {UNPIN_PATHS}=PATH"
+        )
+    if unkept := _listed(view, (volume for volume in volumes if not volume.is_kept)):
+        yield (
+            f"anonymous volumes of {unkept}: each new task gets an empty one. To keep the data,"
+            " mount a named volume (NAME:PATH)"
+        )
+
+
+def left_data_notices(view: View, names: Iterable[str]) -> Iterator[str]:
+    """Yield a notice for each volume that a service's running task has left behind."""
+    for service in filter(None, map(view.service_named, names)):
+        if (task := _running_task(view, service)) is None:
             continue
-        notices += [_notice(view, service, paths)] if paths else []
-        notices += [
+        yield from (
             f"service {short_name(service.spec)} runs without its earlier data in {copy.path}:"
             f" that stays in volume {copy.volume} on {copy.hostname}"
             for copy in view.all_keyed(OutdatedCopy)
             if copy.path and copy.service == service.spec.name
             if copy.created_at >= task.created_at
-        ]
-    return notices
-
-
-def _notice(view: View, service: Service, paths: Sequence[str]) -> str:
-    start = f"service {short_name(service.spec)}: its image has VOLUME {' and '.join(paths)}"
-    where = paths[0] if len(paths) == 1 else "PATH"
-    advice = f"to keep its data, mount a named volume (NAME:{where})"
-    adopted = adopted_volumes(view, service)
-    if adopted is None or any(path not in adopted.names for path in paths):
-        return f"{start}, and each new task gets a new one: {advice}"
-    if not data_mounts(service.spec, read_only=True):  # the label would unpin those too
-        advice += (
-            f"; to get the image's files with each task, set the label {PIN_VOLUMES}=false"
         )
-    return (
-        f"{start}, which is kept across updates on {adopted.hostname} but starts empty on any"
-        f" other node: {advice}"
-    )
+
+
+def _running_task(view: View, service: Service) -> Task | None:
+    return next(filter(is_wanted_and_running, view.tasks_of_service(service.id)), None)
+
+
+def _listed(view: View, volumes: Iterable[ImageVolume]) -> str:
+    paths = defaultdict[str, list[str]](list)
+    for volume in volumes:
+        service = view.service_named(volume.service)
+        paths[short_name(service.spec) if service else volume.service].append(volume.path)
+    return ", ".join(f"{name} ({' '.join(own)})" for name, own in paths.items())
 
 
 async def _unlisted_volumes(task: Task, ask: AskAgent) -> list[str]:

@@ -7,23 +7,24 @@ a successor with empty volumes.
 from collections.abc import Iterator
 from datetime import datetime
 
+from msgspec.structs import replace
+
 from manager.backup.restore.node_records import States
 from manager.backup.restore.volumes import lost_disk
 from manager.backup.volumes.coverage import is_anonymous_excluded
+from manager.orchestration.scheduler.anonymous_claims import is_unpinned, new_claim
 from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
 from manager.orchestration.scheduler.outdated_copies import recording, records_of
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
 from manager.view import View, adopted_volumes
 from shoal.model.backup import HostState
-from shoal.model.changes import Change, Create, Delete
+from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.states import TaskState
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     OutdatedCopy,
-    VolumeClaim,
-    claim_name,
     copy_name,
 )
 
@@ -50,6 +51,11 @@ def record_current(view: View, states: States, now: datetime) -> Iterator[Change
         if not (outdated and record is not None and record.node_id not in states):
             yield from map(Delete, outdated)
             yield from replacing(view, service, node, names, now)
+            yield from (
+                Update(replace(claim, node_id=node.id, hostname=node.name))
+                for volume, claim in awaited_volumes(view, service, record).items()
+                if volume in names.values() and claim.node_id != node.id
+            )
 
 
 def claim_missing(view: View, states: States, now: datetime) -> Iterator[Change]:
@@ -59,20 +65,10 @@ def claim_missing(view: View, states: States, now: datetime) -> Iterator[Change]
     """
     for service, record, path in _missing(view, states):
         name, node = record.names[path], record.node_id
-        key = claim_name(service.spec.name, 1, name)
-        if not (is_anonymous_excluded(service.spec, path) or view.keyed(VolumeClaim, key)):
-            yield Create(
-                VolumeClaim(
-                    id=VolumeClaim.id_for(key),
-                    updated_at=now,
-                    service=service.spec.name,
-                    slot=1,
-                    volume=name,
-                    node_id=lost_disk(node) if node in states else node,
-                    hostname=record.hostname,
-                    task_created_at=now,
-                )
-            )
+        is_cache = is_anonymous_excluded(service.spec, path) or is_unpinned(service.spec, path)
+        if not is_cache and name not in awaited_volumes(view, service, record):
+            place = lost_disk(node) if node in states else node
+            yield Create(new_claim(service, name, place, record.hostname, now))
 
 
 def not_found(view: View, states: States, *, are_awaited: bool) -> Iterator[str]:

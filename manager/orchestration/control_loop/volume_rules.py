@@ -21,6 +21,7 @@ from shoal.model.volumes.locations import (
     OutdatedCopy,
     VolumeClaim,
 )
+from shoal.model.volumes.written_volumes import AppImageVolumes, NodeWrittenVolumes
 
 
 def anonymous_volume_owners(view: View) -> Iterable[str]:
@@ -32,23 +33,39 @@ def anonymous_volume_owners(view: View) -> Iterable[str]:
     )
 
 
-@on_change_of(Service, Task, NodeVolumeDetails, AppVersion, Node)
+@on_change_of(
+    *(Service, Task, NodeVolumeDetails, NodeWrittenVolumes),
+    *(AnonymousVolumes, AppVersion, AppImageVolumes, Node),
+)
 def anonymous_volumes(event: Event, view: View) -> Iterable[str]:
     """Wake an app's service when its spec, tasks or reported volumes change.
 
-    A node's new session may end the wait for a volume that a restore did not find.
+    A node's new session may end the wait for a volume that a restore did not find, and a
+    node that is usable again is no longer abandoned.
     """
     match event.object:
         case Node() as node:
-            if isinstance(event.before, Node) and event.before.is_connected:
-                return ()
-            tasks_here = view.tasks_of_node(node.id) if node.is_connected else ()
-            return {t.service_id for t in tasks_here if app_of(t.service_spec.labels)}
+            was_connected = isinstance(event.before, Node) and event.before.is_connected
+            here = (
+                view.tasks_of_node(node.id) if node.is_connected and not was_connected else ()
+            )
+            ids = {t.service_id for t in here if app_of(t.service_spec.labels)}
+            return (*ids, *_abandoning(view)) if node_changed(event) else ids
+        case AnonymousVolumes(id=key):
+            return (key.partition("/")[2],)
         case Task() as task:
             return (task.service_id,) if app_of(task.service_spec.labels) else ()
         case NodeVolumeDetails(details=details):
             tasks = (view.task(entry.task_id) for entry in details.tasks) if details else ()
             return [task.service_id for task in tasks if task is not None]
+        case NodeWrittenVolumes(names=names):
+            return [
+                record.id.partition("/")[2]
+                for record in view.all_keyed(AnonymousVolumes)
+                if not {*names}.isdisjoint(record.names.values())
+            ]
+        case AppImageVolumes(id=key):
+            return [service.id for service in view.services_of_app(key.partition("/")[2])]
         case AppVersion() as version:
             return [service.id for service in view.services_of_app(version.app)]
         case service:
@@ -101,13 +118,13 @@ def volume_users(event: Event, view: View) -> Iterable[str]:
                 else ()
             )
         case Node() if node_changed(event):
-            return [
-                service.id
-                for service in view.services()
-                if ABANDON_VOLUMES in service.spec.labels
-            ]
+            return _abandoning(view)
         case _:
             return service_rules.changed_service(event, view)
+
+
+def _abandoning(view: View) -> list[str]:
+    return [service.id for service in view.services() if ABANDON_VOLUMES in service.spec.labels]
 
 
 def hold_names(view: View) -> Iterable[str]:

@@ -10,7 +10,7 @@ from manager.orchestration.scheduler.port_nodes import missing_addresses
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
 from manager.orchestration.scheduler.volume_claims import is_abandoned, shared_plugins
 from manager.orchestration.scheduler.volume_nodes import replication_of
-from manager.view import View, managers_in
+from manager.view import View, adopted_volumes, managers_in
 from shoal.model.formats.units import format_size
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
@@ -142,11 +142,13 @@ def why_not_primary(view: View, node: Node, specs: Sequence[ServiceSpec]) -> str
 
 def _plain_volumes(view: View, spec: ServiceSpec) -> dict[str, set[NodeID]]:
     service, found = view.service_named(spec.name), dict[str, set[NodeID]]()
+    anonymous = adopted.names.values() if (adopted := adopted_volumes(view, service)) else ()
     for claim in view.all_keyed(VolumeClaim, spec.name):
         if (
             service is not None
             and view.keyed(ReplicatedVolume, claim.volume) is None
-            and claim.volume in volumes_of_slot(service, claim.slot, shared_plugins(view))
+            and claim.volume
+            in (*volumes_of_slot(service, claim.slot, shared_plugins(view)), *anonymous)
             and not is_abandoned(view, spec, claim.node_id, claim.hostname)
         ):
             found.setdefault(claim.volume, set()).add(claim.node_id)

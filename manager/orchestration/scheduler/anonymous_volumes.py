@@ -10,9 +10,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.orchestration.scheduler.anonymous_claims import claim_changes
 from manager.orchestration.scheduler.outdated_copies import recording
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
-from manager.orchestration.scheduler.volume_nodes import details_of
+from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
 from manager.view import View, has_one_pinned_replica
 from manager.volume_writers import has_started
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
@@ -21,7 +22,7 @@ from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.states import TaskState, UpdateState
-from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, copy_name
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim, copy_name
 
 _SETTLED = (UpdateState.COMPLETED, UpdateState.ROLLBACK_COMPLETED)
 
@@ -43,13 +44,14 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     service, record = view.service(ServiceID(key)), view.keyed(AnonymousVolumes, key)
     changes: tuple[Change, ...] = ()
     if service is None or not is_on(service.spec.labels, PIN_VOLUMES, default=True):
-        claims = awaited_volumes(view, service, record).values() if service else ()
-        changes = (Delete(record), *map(Delete, claims)) if record is not None else ()
+        changes = (Delete(record), *_release_all(view, record)) if record is not None else ()
     elif keeps_anonymous_volumes(view, service):
         changes = tuple(_follow_task(view, service, record, now))
-        changes = changes or tuple(_release_found(view, service, record))
+        if record is not None and not changes:
+            changes = tuple(claim_changes(view, service, record, _in_use(view, service), now))
     elif record is not None:
-        changes = tuple(_release_if_replaced(view, service, record, now))
+        changes = tuple(_release_all(view, record))
+        changes = changes or tuple(_release_if_replaced(view, service, record, now))
     return (
         Decision(groups=(Group(changes, "record anonymous volumes"),)) if changes else NOTHING
     )
@@ -73,6 +75,8 @@ def replacing(
     yield Update(changed) if names else Delete(record)
     awaited = awaited_volumes(view, service, record)
     yield from (Delete(claim) for name, claim in awaited.items() if name not in names.values())
+    before = node_of_copy(view, record.node_id, record.hostname)  # its host may have rejoined
+    is_same_host = before is not None and before.id == node.id
     copies = (
         OutdatedCopy(
             id=OutdatedCopy.id_for(copy_name(record.node_id, name)),
@@ -85,7 +89,7 @@ def replacing(
             path="" if name in names.values() else path,
         )
         for path, name in record.names.items()
-        if node.id != record.node_id or name not in names.values()
+        if not is_same_host or name not in names.values()
     )
     yield from recording(view, copies)
 
@@ -108,19 +112,19 @@ def _follow_task(
     yield from replacing(view, service, node, names, now)
 
 
-def _release_found(
-    view: View, service: Service, record: AnonymousVolumes | None
-) -> Iterator[Change]:
-    """Stop awaiting the volumes that a task uses again.
+def _in_use(view: View, service: Service) -> set[str]:
+    """Return the volumes of the service's started tasks.
 
-    The tasks and the report of a node without a session may be those of the backup.
+    The tasks and the report of a node without a session may be those of a backup.
     """
-    if not (awaited := awaited_volumes(view, service, record)):
-        return
     started = filter(has_started, _living_tasks(view, service))
     reports = [found for task in started if (found := _reported(view, task))]
-    used = {name for node, names in reports if node.is_connected for name in names.values()}
-    yield from (Delete(claim) for name, claim in awaited.items() if name in used)
+    return {name for node, names in reports if node.is_connected for name in names.values()}
+
+
+def _release_all(view: View, record: AnonymousVolumes) -> Iterator[Change]:
+    names = set(record.names.values())
+    return (Delete(claim) for claim in view.all_keyed(VolumeClaim) if claim.volume in names)
 
 
 def _release_if_replaced(

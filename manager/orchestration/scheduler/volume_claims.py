@@ -3,7 +3,7 @@
 Claims follow the tasks that have started, not the scheduler's choices. So a rejected task
 claims nothing, and tasks placed by a leader of an earlier version count too. Tasks of global
 services need no claim, because they are bound to their node. The claims of a replicated volume
-always name its primary. An anonymous volume has a claim only while a restored cluster lacks it.
+always name its primary. `anonymous_claims` says when an anonymous volume has one.
 """
 
 from collections.abc import Iterable, Iterator
@@ -127,7 +127,7 @@ def _claims_of_tasks(view: View, service: Service, now: datetime) -> Iterator[Vo
 def awaited_volumes(
     view: View, service: Service, record: AnonymousVolumes | None
 ) -> dict[str, VolumeClaim]:
-    """Return the claims of the anonymous volumes that a cluster restore did not find."""
+    """Return the claims of a service's anonymous volumes: it does not start without them."""
     names = record.names.values() if record is not None else ()
     claims = (view.keyed(VolumeClaim, claim_name(service.spec.name, 1, name)) for name in names)
     return {claim.volume: claim for claim in claims if claim is not None}

@@ -106,8 +106,8 @@ class VolumeHosts:
         volumes = pinned_volumes(self._view, task)
         found = {name: self._hosts_with(name, task, spreads=spreads) for name in volumes}
         required = {volume: hosts for volume, hosts in found.items() if hosts}
-        # Anonymous volumes pin a task only while their node can run it or is rebooting, or
-        # they are awaited.
+        # Anonymous volumes without a claim pin a task only while their node can run it or is
+        # rebooting.
         service = self._view.service(task.service_id)
         if service is None or (adopted := adopted_volumes(self._view, service)) is None:
             return required
@@ -116,8 +116,8 @@ class VolumeHosts:
             is_usable = not can_abandon(spec, node) or _is_expected_back(self._view, spec, node)
             if is_usable and not self.why_outdated(task, adopted.node_id):
                 required |= dict.fromkeys(adopted.names.values(), frozenset({adopted.node_id}))
-        awaited = awaited_volumes(self._view, service, adopted)
-        return required | {name: frozenset({claim.node_id}) for name, claim in awaited.items()}
+        claims = awaited_volumes(self._view, service, adopted).values()
+        return required | {claim.volume: frozenset({self._host_of(claim)}) for claim in claims}
 
     def why_outdated(self, task: Task, node: NodeID) -> str:
         """Return why a node's copy of the task's volume is outdated; "" if none is."""
@@ -151,13 +151,18 @@ class VolumeHosts:
 
         `refusals` says why each node that has all the task's volumes cannot run it.
         """
+        adopted = adopted_volumes(self._view, self._view.service(task.service_id))
+        paths = {name: f" ({path})" for path, name in adopted.names.items()} if adopted else {}
+        titles = {name: name + paths.get(name, "") for name in required}
         if refusals:
             places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
-            why = f"waits for volume {', '.join(required)} on {_either(places)}"
+            why = f"waits for volume {', '.join(titles.values())} on {_either(places)}"
             if REBOOTING in refusals.values():
                 return f"{why}; it starts when the node is back"
         else:
-            places = [f"{name} on {_either(self._names(at))}" for name, at in required.items()]
+            places = [
+                f"{titles[name]} on {_either(self._names(at))}" for name, at in required.items()
+            ]
             why = f"no host has all its volumes ({', '.join(places)})"
         if volumes := replicated(self._view, required):
             return f"{why}; {advice(self._view, volumes[0])}"

@@ -72,7 +72,8 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
         print("This was a dry run: nothing was changed.")
         return 0
     waits = arguments.wait or arguments.timeout is not None
-    moves = DrainWait(client, node, {s.name for s in forecast.services if s.unplaced})
+    unplaced = {service.name for service in forecast.services if service.unplaced}
+    moves = DrainWait(client, node, unplaced, forecast.staying)
     if waits:
         await moves.note_tasks()
     await set_availability(client, arguments.node, Availability.DRAIN)
@@ -81,7 +82,13 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
         if (seconds := arguments.timeout) is None:
             seconds = _WAIT_SECONDS + await stop_seconds(client, {node.id})
         await moves.wait(seconds)
-        print(f"Drained {node.name}: its tasks run on other nodes.")
+        rest = ""
+        if forecast.staying:
+            rest = (
+                f", except those of {', '.join(forecast.staying)}, which are stopped and wait"
+                " for their data. `shoal status` has the commands to move it"
+            )
+        print(printable(f"Drained {node.name}: its tasks run on other nodes{rest}."))
     return 0
 
 

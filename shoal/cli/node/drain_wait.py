@@ -93,12 +93,17 @@ class DrainWait:
 
     Args:
         unplaced: the services for which the forecast has found no other node.
+        staying: the services that wait only for their anonymous volumes. They need only stop:
+            before version 0.5 they moved, so scripts expect success.
     """
 
-    def __init__(self, cluster: Client, node: Node, unplaced: Collection[str]) -> None:
+    def __init__(
+        self, cluster: Client, node: Node, unplaced: Collection[str], staying: Collection[str]
+    ) -> None:
         self._cluster = cluster
         self._node = node
         self._unplaced = unplaced
+        self._staying = staying
         self._names: dict[str, str] = {}
         self._slots: set[_Slot] = set()
         self._left_earlier: set[_Slot] = set()
@@ -173,6 +178,8 @@ class DrainWait:
         if slot not in self._slots:
             return
         coming = [task for task in tasks if _is_coming(task) and task.node_id != self._node.id]
+        if name in self._staying:
+            coming = [task for task in coming if task.status.state not in ("new", "pending")]
         is_stopping = not is_down and any(task.desired_state not in _WANTED for task in own)
         if is_stopping or (own and not coming and not is_down):
             yield _Delay(name, f"its task has not stopped on {self._node.name}")

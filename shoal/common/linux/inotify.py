@@ -42,13 +42,17 @@ class Inotify:
         self._watchers: dict[int, set[_Watcher]] = {}
 
     @contextlib.contextmanager
-    def watch(self, path: Path, mask: int) -> Iterator[asyncio.Event]:
+    def watch(
+        self, path: Path, mask: int, changed: asyncio.Event | None = None
+    ) -> Iterator[asyncio.Event]:
         """Yield an event that is set on each change; clear it before reading.
+
+        Several watches can share the event `changed`.
 
         Raises:
             OSError: the path does not exist, or the kernel's limit is reached.
         """
-        watcher = _Watcher(mask, asyncio.Event())
+        watcher = _Watcher(mask, changed or asyncio.Event())
         number = self._add(path, watcher)
         try:
             yield watcher.changed

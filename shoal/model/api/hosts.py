@@ -69,13 +69,15 @@ class ServiceForecast(FullJSON, frozen=True, kw_only=True):
 class HostForecast(FullJSON, frozen=True, kw_only=True):
     """The effect of draining or losing a node.
 
-    The most affected services come first; `notices` are about the cluster.
+    The most affected services come first; `notices` are about the cluster. `staying` names the
+    services that only written anonymous volumes keep from leaving a drained node.
     """
 
     services: tuple[ServiceForecast, ...]
     loses_quorum: bool
     notices: tuple[str, ...]
     risks: tuple[RiskyChange, ...] = ()
+    staying: tuple[str, ...] = ()
 
 
 class InventoryItem(FullJSON, frozen=True, kw_only=True):

@@ -45,10 +45,11 @@ class VolumeDetails(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
 
 
 class HostVolumes(VolumeReport, frozen=True, kw_only=True, gc=False):
-    """An agent's report, stored as `NodeVolumes`, `NodeVolumeDetails`, `NodeReplication`."""
+    """An agent's report, stored as `NodeVolumes` and one more record for each field here."""
 
     details: VolumeDetails | None = None
     replication: ReplicationReport | None = None
+    written: tuple[str, ...] = ()
 
 
 class NodeVolumeDetails(KeyedObject, frozen=True, kw_only=True, gc=False):

@@ -15,9 +15,10 @@ import msgspec
 from manager.apps.plan.placement.members import Member
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
 from manager.apps.plan.placement.room import Room, Usage
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.volume_claims import can_abandon, shared_plugins
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.view import View, adopted_volumes
+from manager.view import View, adopted_volumes, has_one_pinned_replica
 from shoal.model.defaults import is_global
 from shoal.model.host_paths import (
     api_sockets,
@@ -113,6 +114,8 @@ class Grouping:
         if member.before is not None:
             expanded = volumes_of_slot(member.before, 1, self._is_shared)
             names += [name for name, source in expanded.items() if source in names]
+            if has_one_pinned_replica(member.spec):
+                names += pinning_paths(self._view, member.before, member.spec).values()
         found = {name: self._volumes.known_hosts(name, member.spec) for name in names}
         return {name: nodes for name, nodes in found.items() if nodes}
 

@@ -16,6 +16,7 @@ from agent.engine.records import State
 from agent.logs.reader import LogReader
 from agent.runtime.oci.process_spec import ExecRequest
 from agent.runtime.runtime import Runtime
+from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.linux.inotify import Inotify
 from shoal.model.container import ContainerConfig, HealthConfig
@@ -69,6 +70,7 @@ async def test_a_paused_container_is_not_probed(tmp_path: Path) -> None:
         clock,
         watches,
         LogForwarding(LogReader(watches), make_plugins(tmp_path)),
+        Volumes(tmp_path / "volumes", clock),
     )
     background_tasks.reset_health(container)
     async with background_tasks.run_beside(container):

@@ -14,7 +14,10 @@ from shoal.model.changes import Update
 from shoal.model.errors import ClusterError
 from shoal.model.spec.service import Global, ServiceMode
 from shoal.model.spec.task import Placement
+from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState, TaskState
+from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
+from shoal.model.volumes.written_volumes import AppImageVolumes, NodeWrittenVolumes
 from tests.builders import make_service, make_spec, make_task
 from tests.unit.manager.api.control_loop import assigned, control_loop, report, until
 from tests.unit.manager.api.manager_api import MANAGER2, WORKER, Manager, manager_api, node_of
@@ -29,7 +32,7 @@ def quick_polls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @asynccontextmanager
 async def web_on_worker(
-    directory: Path, placement: Placement | None = None, **more: int
+    directory: Path, placement: Placement | None = None, **more: object
 ) -> AsyncIterator[tuple[Manager, Client]]:
     async with (
         manager_api(directory) as (manager, _),
@@ -82,6 +85,31 @@ async def test_drain_names_the_task_that_cannot_move_also_when_repeated(tmp_path
         for failure in (await waiting, await drain(client, "w1", "--wait")):
             assert failure.startswith("some tasks cannot move:\n  web: no suitable node")
             assert "shoal node activate w1" in failure
+
+
+async def test_drain_succeeds_when_a_service_stays_only_for_its_written_image_volume(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async with (
+        web_on_worker(tmp_path, labels={APP_LABEL: "shop"}) as (manager, client),
+        asyncio.TaskGroup() as group,
+    ):
+        key, names = AnonymousVolumes.id_for("s" * 25), {"/data": "a1"}
+        await manager.create(AppImageVolumes(id=AppImageVolumes.id_for("shop")))
+        await manager.create(
+            AnonymousVolumes(id=key, node_id=WORKER, hostname="w1", names=names)
+        )
+        await manager.create(
+            NodeWrittenVolumes(id=NodeWrittenVolumes.id_for(WORKER), names=("a1",))
+        )
+        await until(manager, lambda: manager.memory.all_keyed(VolumeClaim))
+        assert "has not stopped on w1" in await drain(client, "w1", "--timeout", "50ms")
+        waiting = group.create_task(drain(client, "w1", "--wait"))
+        await stop_old_task(manager)
+        assert (await waiting, await drain(client, "w1", "--wait")) == (0, 0)
+        said = capsys.readouterr()
+        assert "shoal volume move a1 --to NODE" in said.err
+        assert said.out.count("except those of web, which are stopped") == 2
 
 
 async def test_drain_fails_when_the_node_is_activated_meanwhile(tmp_path: Path) -> None:

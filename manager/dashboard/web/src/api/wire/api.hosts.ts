@@ -23,6 +23,7 @@ export interface HostForecast {
   LosesQuorum: boolean;
   Notices: string[];
   Risks: RiskyChange[];
+  Staying: string[];
 }
 
 export interface ServiceForecast {
