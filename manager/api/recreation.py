@@ -2,16 +2,21 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
+from manager.apps.commands.deployer import Deployer
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.restore import recreation_steps
+from manager.backup.restore.later_definitions import LaterDefinitions
 from manager.backup.restore.new_source import reading_from
+from manager.backup.restore.node_copies import with_snapshots
 from manager.backup.restore.recreation_report import recreation_status
 from manager.backup.schedule import check_destination
 from manager.backup.volumes.restore_plan import check_request
@@ -23,12 +28,10 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_backups import RestoreRequest
-from shoal.model.changes import Change, Group
-from shoal.model.errors import NotFound
+from shoal.model.changes import Change, Group, Update
 from shoal.model.formats.wording import utc_text
 from shoal.model.recreation import (
     RECREATED,
-    LaterApps,
     LostDataRequest,
     LostDataRestore,
     Origin,
@@ -51,11 +54,15 @@ class RecreationHandlers:
         # The port is only for nodes that download a copy.
         hosts = ImageHosts(self._memory, backend.agents, port=0)
         self._images = ImageTransfer(hosts, backend.agents)
+        deployer = Deployer(
+            self._operations, backend.clock, partial(agent_http.get, backend.agents)
+        )
+        self.definitions = LaterDefinitions(
+            self._operations, backend.clock, deployer, self._storages, self._images
+        )
 
     def _record(self) -> Recreation:
-        if (record := self._memory.keyed(Recreation, RECREATED)) is None:
-            raise NotFound("this cluster was not created from a backup")
-        return record
+        return recreation_steps.record_in(self._memory)
 
     @handles(shoal_routes.RECREATION_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
@@ -98,7 +105,8 @@ class RecreationHandlers:
     async def restore(self, call: Call) -> web.StreamResponse:
         request = await call.body(LostDataRequest)
         await self._backend.read(call)
-        record, app = self._record(), request.app
+        self._record()
+        app = request.app
         check_app_name(app)
         if (running := self._memory.keyed(AppRestore, app)) and not running.has_ended:
             return call.json(LostDataRestore(restore=restore_status(running)))
@@ -107,16 +115,22 @@ class RecreationHandlers:
         saved = await self._storages.saved(app, None)
 
         def decide() -> tuple[Group, LostDataRestore]:
-            planned = recreation_steps.plan_lost_data(self._memory, record, app, saved)
+            view, before = self._memory, self._record()
+            own = recreation_steps.own_snapshots(view, saved)
+            record = with_snapshots(view, before, app, own)
+            noted = (Update(record),) if record != before else ()
+            planned = recreation_steps.plan_lost_data(view, record, app, saved)
             if not planned.volumes:
-                return Group((), ""), LostDataRestore(left_out=planned.omissions)
+                return Group(noted, "backups found"), LostDataRestore(
+                    left_out=planned.omissions
+                )
             lost = RestoreRequest(lost=True)
             group, begun = start_restore(self._operations, app, lost, planned, self._now())
             restored = tuple(
                 f"{v.name} on {v.hostname}, from {utc_text(v.taken_at)}"
                 for v in planned.volumes
             )
-            return group, LostDataRestore(
+            return Group((*group.changes, *noted), group.reason), LostDataRestore(
                 restore=begun, restored=restored, left_out=planned.omissions
             )
 
@@ -134,14 +148,17 @@ class RecreationHandlers:
     @handles(shoal_routes.RECREATION_LATER_APPS)
     async def later_apps(self, call: Call) -> web.StreamResponse:
         await self._backend.read(call)
-        record = self._record()
-        if self._storages.scheduled() is None:
-            return call.json(LaterApps())
-        async with self._storages.open(None) as repositories:
-            definitions, _ = await repositories.images().contents()
-        apps = recreation_steps.later_apps(self._memory, record, definitions)
-        changed = recreation_steps.changed_apps(self._memory, record, definitions)
-        return call.json(LaterApps(apps=apps, changed=changed))
+        return call.json(await self.definitions.find())
+
+    @handles(shoal_routes.RECREATION_DEFINITION)
+    async def definition(self, call: Call) -> web.StreamResponse:
+        request = await call.body(LostDataRequest)
+        await self._backend.read(call)
+        self._record()
+        check_app_name(request.app)
+        if (relayed := await relay_to_leader(self._backend, call, request)) is not None:
+            return relayed
+        return call.json(await self.definitions.bring_back(request.app))
 
     async def _write(self, decide: Callable[[], Iterable[Change]], reason: str) -> None:
         await self._operations.writer.write(lambda: (Group(tuple(decide()), reason), None))

@@ -79,9 +79,7 @@ class VolumeBackupHandlers:
 
     @handles(shoal_routes.VOLUME_BACKUPS_OFF)
     async def deselect(self, call: Call) -> web.StreamResponse:
-        await self._write(
-            lambda: Group(selection.deselecting(self._memory), "volumes left out")
-        )
+        await self._write(lambda: selection.deselect_volumes(self._memory, self._now()))
         return call.empty()
 
     @handles(shoal_routes.APP_BACKUP_CREATE)

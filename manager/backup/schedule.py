@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.backup.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
 from manager.backup.volumes.selection import deselecting, requesting_all
-from manager.orchestration.orchestrator.cron_jobs import next_run, why_no_schedule
+from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
 from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
 from manager.view import View
@@ -82,11 +82,11 @@ def _access(stored: BackupSource, change: ScheduleChange) -> BackupSource:
 
 
 def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
-    """Change the time and the number of files to keep. Only an owed backup stays due."""
+    """Change the time and the number of files to keep. A change is backed up at once."""
     if (before := view.keyed(BackupSchedule, SCHEDULED)) is None:
         raise NotFound(NO_SCHEDULE)
-    due = before.due_at if before.due_at <= now else next_run(spec.cron, now) or now
     spec = replace(before.spec, cron=spec.cron, keep=spec.keep)
+    due = before.due_at if spec == before.spec else min(before.due_at, now)
     changed = replace(before, spec=spec, due_at=due, updated_at=now)
     return Group((Update(changed),), "schedule changed")
 

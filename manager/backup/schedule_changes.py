@@ -6,6 +6,7 @@ from datetime import datetime
 from manager.backup import passphrases, schedule, take_over
 from manager.backup.passphrase_notes import old_passphrases, revocation_notes
 from manager.backup.storage_names import storage_name
+from manager.backup.volumes.selection import protection_changed
 from manager.backup.volumes.storages import OpenVolumes, Storages
 from manager.control.operations import Operations
 from shoal.common.clock import Clock
@@ -141,9 +142,13 @@ class ScheduleChanges:
             await self._storages.revoke(
                 [passphrases.unsealed(self._sealer, old) for old in here]
             )
-        await self._write(
-            lambda: Group(passphrases.forgetting(self._view, olds, self._now()), "revoked")
-        )
+
+        def decide() -> Group:
+            view, now = self._view, self._now()
+            forgotten = passphrases.forgetting(view, olds, now)
+            return Group((*forgotten, *protection_changed(view, now)), "revoked")
+
+        await self._write(decide)
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._writer.write(lambda: (decide(), None))

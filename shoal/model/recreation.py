@@ -6,6 +6,7 @@
     POST /shoal/v1/recreation/restore            LostDataRequest -> LostDataRestore
     POST /shoal/v1/recreation/start              StartRequest
     GET  /shoal/v1/recreation/later-apps         LaterApps
+    POST /shoal/v1/recreation/definition         LostDataRequest -> LaterDefinition
 
 The first route is a host's, and none of an earlier version: it cannot be taken for a restore.
 """
@@ -13,13 +14,32 @@ The first route is a host's, and none of an earlier version: it cannot be taken 
 from collections.abc import Mapping
 from datetime import datetime
 
-from msgspec import field
+from msgspec import Struct, field
 
 from shoal.model.api.volume_backups import BackupSource, RestoreStatus
 from shoal.model.formats.json_names import FullJSON
 from shoal.model.objects import KeyedObject
 
 RECREATED = "cluster"
+
+
+class NodeCopy(Struct, frozen=True, kw_only=True, gc=False):
+    """The volume that a global service had on the old node `hostname`.
+
+    Attributes:
+        snapshot: the one that was chosen for it, if any yet.
+        restored_on: the ID of the new node that has got it.
+    """
+
+    app: str
+    volume: str
+    hostname: str
+    snapshot: str = ""
+    restored_on: str = ""
+
+    @property
+    def description(self) -> str:
+        return f"{self.volume} of node {self.hostname}"
 
 
 class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
@@ -31,9 +51,15 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
         homes: the hostnames of the old nodes that had volumes, sorted.
         labels: those of the old nodes by hostname, until a new node with that name has them.
         held: the spec versions of the services that are stopped until their app has its data.
-        without_data: the services that are stopped, because their volumes belong to old nodes.
+        without_data: the services that stay stopped: those whose volumes are named after nodes,
+            and those of review apps that must be built again.
         replicated: the volumes that had two copies.
         excluded: the volumes that begin empty, because a label keeps them out of the backups.
+        copies: the volumes of global services that the backups may have.
+        unsaved: describes the volumes of global services that have no backup, and begin empty.
+        replacing: the apps that are getting a newer definition, each with the names of the
+            services that a user had stopped.
+        replaced: the apps that have got it, or were in use before they could.
     """
 
     table = "recreation"
@@ -46,6 +72,10 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
     without_data: tuple[str, ...] = ()
     replicated: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
+    copies: tuple[NodeCopy, ...] = ()
+    unsaved: tuple[str, ...] = ()
+    replacing: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    replaced: tuple[str, ...] = ()
 
 
 class Origin(FullJSON, frozen=True, kw_only=True):
@@ -56,7 +86,7 @@ class Origin(FullJSON, frozen=True, kw_only=True):
 
 
 class LostDataRequest(FullJSON, frozen=True, kw_only=True):
-    """Restore those volumes of an app that are still on nodes of the old cluster."""
+    """Names the app whose lost volumes, or whose newer definition, to restore."""
 
     app: str = ""
 
@@ -80,6 +110,13 @@ class LaterApps(FullJSON, frozen=True, kw_only=True):
 
     apps: tuple[str, ...] = ()
     changed: tuple[str, ...] = ()
+
+
+class LaterDefinition(FullJSON, frozen=True, kw_only=True):
+    """`defined_at` is the time of the definition that the app has got now, if any."""
+
+    defined_at: datetime | None = None
+    remarks: tuple[str, ...] = ()
 
 
 class RecreatedService(FullJSON, frozen=True, kw_only=True):

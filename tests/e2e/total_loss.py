@@ -11,7 +11,7 @@ variable, the secret and some of its data, and `/cgi-bin/digest` a checksum of a
 import json
 import subprocess
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -137,6 +137,12 @@ class Site:
         assert done.returncode == 0, done.stderr + done.stdout
         return done.stderr + done.stdout
 
+    def output(self, *words: str) -> str:
+        """Return what a command prints, whatever it says about the cluster's health."""
+        done = self.laptop.run("shoal", *words, **self.keys)
+        sys.stderr.write(f"$ shoal {' '.join(words)}\n{done.stderr}{done.stdout}\n")
+        return done.stdout or done.stderr
+
     def visit(self, host: str, app: str, path: str = "/") -> str:
         """Return a page, or why there is none; trust only the CA of the lost cluster."""
         command = ["curl", "-sS", "--noproxy", "*", "--cacert", "/dev/stdin"]
@@ -177,10 +183,15 @@ class Lost:
 
 
 @contextmanager
-def total_loss(kilobytes: int, bare_hosts: int = len(NEW_HOSTS)) -> Iterator[tuple[Site, Lost]]:
+def total_loss(
+    kilobytes: int,
+    bare_hosts: int = len(NEW_HOSTS),
+    before_loss: Callable[[Site, ExitStack], None] = lambda *_: None,
+) -> Iterator[tuple[Site, Lost]]:
     """Run the apps on `OLD_HOSTS` with this much data each, back them up, and cut the power.
 
     The site has a new laptop, and the hosts m1, m2 and so on, which are in no cluster.
+    `before_loss` may add to the cluster, and put servers that outlast it on the stack.
     """
     tool("restic"), tool("traefik")
     with ExitStack() as stack:
@@ -190,6 +201,7 @@ def total_loss(kilobytes: int, bare_hosts: int = len(NEW_HOSTS)) -> Iterator[tup
         with ssh_hosts(hosts.plan) as laptop:
             site = Site(hosts, laptop, endpoint, storage / PLACE.removeprefix("s3://"))
             lost = _run_and_back_up(site, kilobytes)
+            before_loss(site, stack)
         site.laptop = stack.enter_context(ssh_hosts(hosts.plan))
         hosts.on_all("kill", OLD_HOSTS)
         yield site, lost

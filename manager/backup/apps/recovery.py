@@ -1,6 +1,7 @@
 """Restores an app that the cluster lacks: its volumes first, then an ordinary deploy."""
 
 from collections.abc import Iterator, Sequence
+from datetime import datetime
 from functools import partial
 
 from msgspec import Struct
@@ -101,14 +102,13 @@ class AppRecovery:
             if not is_repeated:
                 self._check_absent()
                 restored_paths(view, app, needed, request.snapshots)
-                await self._load(backups, snapshot)
+                await load_missing_images(self._nodes, backups, snapshot)
         definition, _ = intents.fitted(view, definition, {volume.name for volume in needed})
         intent = self._intent(backups, definition)
         if not is_repeated:
             self._check_absent()
             await self._deployer.dry_run(intent)  # a refusal must leave the secrets as they are
-            for secret in intents.stored_secrets(definition):
-                await self._operations.writer.write(partial(self._storing, secret))
+            await store_secrets(self._operations, definition, self._now())
             paths = restored_paths(view, app, needed, request.snapshots)
             sealer = self._operations.sealer
             intent = replace(
@@ -130,7 +130,7 @@ class AppRecovery:
             backups = await self._backups(repositories)
             snapshot, saved = await choose(repositories, app, backups, request)
             definition = decoded(await backups.repository.read_definition(snapshot), app)
-        await self._missing_images(backups, snapshot)
+        await _missing_images(self._nodes, backups, snapshot)
         needed = needed_volumes(definition, request.skipped_volumes)
         definition, notes = intents.fitted(view, definition, {v.name for v in needed})
         intent = self._intent(backups, definition)
@@ -192,40 +192,6 @@ class AppRecovery:
         stopped = intents.cron_jobs(definition) if self._is_foreign(backups) else ()
         return intents.restore_intent(definition, self._operations.sealer, self._now(), stopped)
 
-    def _storing(self, spec: PayloadSpec) -> tuple[Group, None]:
-        """Store a secret ahead of the deploy, because the settings name it by its ID."""
-        sealer, identity = self._operations.sealer, SecretID(self._operations.ids.new())
-        secret = new_secret(sealer, spec, identity, self._now())
-        return Group(
-            payload_changes(self._view, secret, sealer), f"restore of {self._app}"
-        ), None
-
-    async def _missing_images(
-        self, backups: AppBackups, definition: Snapshot
-    ) -> dict[str, Snapshot]:
-        """Return the images that no node has, each with the snapshot to load."""
-        names = names_in(definition)
-        missing = {d: n for d, n in names.items() if not await self._nodes.is_on_a_node(n)}
-        found: dict[str, Snapshot] = {}
-        for digest, name in missing.items():
-            snapshot = newest_with(backups.images, missing) or newest_with(
-                backups.images, [digest]
-            )
-            if snapshot is None:
-                raise NotFound(
-                    f"{backups.repository.location} lacks the image {name.partition('@')[0]}:"
-                    " choose another backup with --at, or restore without --deploy and run"
-                    " `shoal deploy` in the app's project"
-                )
-            found[name] = snapshot
-        return found
-
-    async def _load(self, backups: AppBackups, definition: Snapshot) -> None:
-        missing = await self._missing_images(backups, definition)
-        for snapshot in {snapshot.id: snapshot for snapshot in missing.values()}.values():
-            names = [name for name, source in missing.items() if source.id == snapshot.id]
-            await load_images(self._nodes, backups.repository, snapshot, names)
-
     async def _privileges(self, definition: AppDefinition) -> list[str]:
         return [
             f"service {short_name(spec)} is privileged: it has {first_names(found, _NAMED)}"
@@ -247,6 +213,48 @@ class AppRecovery:
             )
         if domains := sorted(served_domains(definition.specs)):
             yield f"visitors come once the DNS points here: {first_names(domains, _NAMED)}"
+
+
+async def store_secrets(
+    operations: Operations, definition: AppDefinition, now: datetime
+) -> None:
+    """Store the secrets ahead of the deploy, because the settings name them by their IDs."""
+
+    def storing(spec: PayloadSpec) -> tuple[Group, None]:
+        secret = new_secret(operations.sealer, spec, SecretID(operations.ids.new()), now)
+        changes = payload_changes(operations.memory, secret, operations.sealer)
+        return Group(changes, f"restore of {definition.app}"), None
+
+    for spec in intents.stored_secrets(definition):
+        await operations.writer.write(partial(storing, spec))
+
+
+async def _missing_images(
+    nodes: NodeImages, backups: AppBackups, definition: Snapshot
+) -> dict[str, Snapshot]:
+    """Return the images that no node has, each with the snapshot to load."""
+    names = names_in(definition)
+    missing = {d: n for d, n in names.items() if not await nodes.is_on_a_node(n)}
+    found: dict[str, Snapshot] = {}
+    for digest, name in missing.items():
+        snapshot = newest_with(backups.images, missing) or newest_with(backups.images, [digest])
+        if snapshot is None:
+            raise NotFound(
+                f"{backups.repository.location} lacks the image {name.partition('@')[0]}:"
+                " choose another backup with --at, or restore without --deploy and run"
+                " `shoal deploy` in the app's project"
+            )
+        found[name] = snapshot
+    return found
+
+
+async def load_missing_images(
+    nodes: NodeImages, backups: AppBackups, definition: Snapshot
+) -> None:
+    missing = await _missing_images(nodes, backups, definition)
+    for snapshot in {snapshot.id: snapshot for snapshot in missing.values()}.values():
+        names = [name for name, source in missing.items() if source.id == snapshot.id]
+        await load_images(nodes, backups.repository, snapshot, names)
 
 
 def volume_request(request: RecoveryRequest) -> RestoreRequest:

@@ -6,11 +6,13 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
+from manager.backup.passphrases import is_same
 from manager.backup.storage_names import storage_name
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.backup import SCHEDULED, BackupSchedule
+from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
+from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.image_backups import ImageRecoveryFailure
 from shoal.model.volume_backups import VolumeBackupRecord
@@ -34,6 +36,10 @@ def reading_from(
     sealed = sealer.seal(msgspec.json.encode(source.credentials), schedule.id)
     spec = replace(schedule.spec, destination=source.destination)
     yield Update(replace(changed, spec=spec, sealed=sealed))
+    stored = msgspec.json.decode(sealer.open(schedule.sealed, schedule.id), type=Credentials)
+    if not is_same(stored.passphrase, source.credentials.passphrase):
+        # The change since the backup may have revoked these too.
+        yield from map(Delete, view.all_keyed(OldPassphrases))
     old, new = storage_name(schedule.spec.destination), storage_name(source.destination)
     for record in view.all_keyed(VolumeBackupRecord) if old != new else ():
         if record.last is not None and record.last.storage == old:

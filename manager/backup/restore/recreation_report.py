@@ -6,13 +6,14 @@ from shlex import join
 
 from manager.apps.specs.readiness import NO_NODE, readiness_of, trouble_of
 from manager.backup.images.status import needed_images, stored_digests, without_copy
+from manager.backup.restore.node_copies import global_users, lacking_volumes, left_over
 from manager.backup.restore.old_nodes import is_old
 from manager.backup.restore.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
-from manager.backup.volumes.coverage import written_host_paths
+from manager.backup.volumes.coverage import all_volumes, written_host_paths
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
-from manager.view import View, awaits_take_over, is_stopped, managers_in
+from manager.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import AppVersion, VersionState, app_of
@@ -20,6 +21,7 @@ from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.constraints import matches, parse_all
 from shoal.model.defaults import job_schedule
 from shoal.model.formats.wording import first_names
+from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import ServiceID
 from shoal.model.image_backups import ImageRecoveryFailure
 from shoal.model.objects import Service, Task
@@ -29,7 +31,8 @@ from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
 from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
-from shoal.model.volume_backups import AppRestore
+from shoal.model.take_over import TAKE_OVER_COMMAND
+from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import VolumeClaim
 
 _CRASHES = 3
@@ -45,6 +48,7 @@ def recreation_status(
     stored, failure = stored_digests(view), view.keyed(ImageRecoveryFailure, SCHEDULED)
     coming = {image.owner for image in images if image.digest in stored}
     restoring = {restore.app for restore in view.all_keyed(AppRestore) if not restore.has_ended}
+    restoring |= set(lacking_volumes(view, record).values())
     plain = _without_second_copy(view, record)
     replicates = len(list(view.nodes())) >= COPIES and awaits_take_over(view)
     lacked = _images_of_idle_services(view)
@@ -59,6 +63,7 @@ def recreation_status(
         obstacles=tuple(_obstacles(view, record, gone)),
         remarks=(
             *_about_deploys(view, record),
+            *_about_reviews(view, record),
             *_about_data(view, record, plain),
             *_about_hosts(view, record),
         ),
@@ -77,6 +82,8 @@ def _services(
     for service in sorted(view.services(), key=lambda each: each.spec.name):
         spec, app = service.spec, app_of(service.spec.labels)
         if is_temporary(spec.labels) or job_schedule(spec) or is_stopped(view, service):
+            continue
+        if is_review_app(view, app):
             continue
         tasks = readiness_of(view, service)
         blocked, reason = tasks.blocked, ""
@@ -153,13 +160,55 @@ def _obstacles(view: View, record: Recreation, without_image: list[str]) -> Iter
     }
     if lost:
         yield f"These volumes lack their data: {', '.join(sorted(lost))}."
-    for service in filter(None, (view.service(ServiceID(i)) for i in record.without_data)):
-        if is_stopped(view, service):
-            name, app = service.spec.name, app_of(service.spec.labels)
+    yield from _about_stopped(view, record)
+    if awaits_take_over(view):
+        yield from _about_left_over(view, record)
+
+
+def _about_stopped(view: View, record: Recreation) -> Iterator[str]:
+    reasons = dict.fromkeys(record.without_data, "its volumes are named after the old nodes")
+    for volume in {*lacking_volumes(view, record), *(v.volume for v in awaited_volumes(view))}:
+        why = f"its volume {volume} is not restored on the nodes that can run it"
+        reasons |= {s.id: why for s in global_users(view, volume) if s.id in record.held}
+    for identity, why in reasons.items():
+        if (service := view.service(ServiceID(identity))) is None:
+            continue
+        name, app = service.spec.name, app_of(service.spec.labels)
+        if is_stopped(view, service) and not is_review_app(view, app):
             start = f"shoal app start --app {app}" if app else f"docker service update {name}"
             yield (
-                f"Service {name} is stopped, because each old node had its own volume for it,"
-                f" which cannot move. To start it without that data: `{start}`."
+                f"Service {name} is stopped, because {why}. To start it without that data:"
+                f" `{start}`."
+            )
+
+
+def _about_left_over(view: View, record: Recreation) -> Iterator[str]:
+    for copy in left_over(view, record):
+        yield (
+            f"Volume {copy.description} is only in the backups: it needs a node that has no"
+            f" other copy. To restore it, run `shoal app stop {copy.app}`, add a node, repeat"
+            f" this command, and start the app. To go on without it: `{TAKE_OVER_COMMAND}`."
+        )
+
+
+def _about_reviews(view: View, record: Recreation) -> Iterator[str]:
+    for review in view.all_keyed(ReviewApp):
+        services = view.services_of_app(review.own_name)
+        if review.is_ending or all(s.created_at > record.created_at for s in services):
+            continue
+        deploy = join(("shoal", "deploy", "--review", review.name))
+        if review.expires is None:
+            if awaits_take_over(view):
+                yield (
+                    f"No backup has review app {review.own_name}. Its git source deploys it"
+                    " again after the take-over."
+                )
+        elif not all(
+            readiness_of(view, s).is_ready and not is_stopped(view, s) for s in services
+        ):
+            yield (
+                f"No backup has review app {review.own_name}. Run `{deploy}` in the project of"
+                f" {review.app}, or remove it with `shoal app rm {review.own_name}`."
             )
 
 
@@ -194,6 +243,12 @@ def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[st
     if record.excluded:
         names = first_names(record.excluded, _NAMED)
         yield f"These volumes began empty, because backups exclude them: {names}."
+    if record.unsaved:
+        names = first_names(record.unsaved, _NAMED)
+        yield f"These volumes of global services began empty, as no backup has them: {names}."
+    has_volumes = any(not volume.is_excluded for volume in all_volumes(view))
+    if has_volumes and not view.all_keyed(VolumeSchedule):
+        yield "No schedule backs up the volumes: run `shoal backup schedule --volumes`."
     if paths := sorted({f"{path} ({name})" for path, name in written_host_paths(view)}):
         yield f"No backup has these host paths; copy their files yourself: {', '.join(paths)}."
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
@@ -220,9 +275,8 @@ def _about_hosts(view: View, record: Recreation) -> Iterator[str]:
         yield f"Install these plugins on a manager again: {', '.join(plugins)}."
     if view.all_keyed(User) or view.all_keyed(AppUser):
         yield (
-            "Users and tokens are as in the backup, also those revoked since. Their Docker"
-            " contexts and SHOAL_TOKEN values have the old managers' addresses: update the"
-            " contexts, and give CI new tokens with `shoal token create`."
+            "Users and tokens are as in the backup, also those revoked since. Docker contexts"
+            " that have an old manager's IP address need that of a new one."
         )
     cluster = view.cluster()
     if cluster is not None and cluster.spec.encryption_config.auto_lock_managers:

@@ -8,6 +8,12 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.backup.restore.node_copies import (
+    copies_of,
+    global_users,
+    lacking_volumes,
+    plan_copies,
+)
 from manager.backup.restore.old_nodes import former_name, is_old
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
@@ -22,8 +28,14 @@ from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
-from shoal.model.recreation import Recreation
+from shoal.model.recreation import RECREATED, Recreation
 from shoal.model.volume_backups import VolumeBackupRecord
+
+
+def record_in(view: View) -> Recreation:
+    if (record := view.keyed(Recreation, RECREATED)) is None:
+        raise NotFound("this cluster was not created from a backup")
+    return record
 
 
 def giving_labels(view: View, record: Recreation, now: datetime) -> Iterator[Change]:
@@ -42,17 +54,21 @@ def starting(
 ) -> Iterator[Change]:
     """Start the held services. One that a user has changed since is left as it is."""
     held = {}
+    lacking = {*lacking_volumes(view, record), *(v.volume for v in awaited_volumes(view))}
+    waiting = {service.id for volume in lacking for service in global_users(view, volume)}
     for service in view.services():
         if (version := record.held.get(service.id)) is None:
             continue
         stop = view.keyed(ServiceStop, service.id)
-        if (app_of(service.spec.labels) or service.spec.name) in except_apps:
+        if (
+            app_of(service.spec.labels) or service.spec.name
+        ) in except_apps or service.id in waiting:
             held[service.id] = version
         elif stop and (stop.spec_version, stop.updated_at) == (version, record.created_at):
             yield Delete(stop)
             yield Update(replace(service, update_status=None, updated_at=now))
-    if held != record.held:
-        yield Update(replace(record, held=held, updated_at=now))
+    if (after := replace(record, held=held, copies=tuple(copies_of(view, record)))) != record:
+        yield Update(replace(after, updated_at=now))
 
 
 def awaited_volumes(view: View) -> list[AppVolume]:
@@ -71,30 +87,31 @@ def later_apps(
     view: View, record: Recreation, definitions: Sequence[Snapshot]
 ) -> tuple[str, ...]:
     """Return the apps that the cluster lacks, because they were deployed after its backup."""
-    later = {
-        snapshot.tags.get("app", "")
-        for snapshot in definitions
-        if record.backup_taken_at < snapshot.time <= (record.at or snapshot.time)
-    }
-    return tuple(sorted(app for app in later if app and not view.services_of_app(app)))
+    return tuple(
+        app for app in _defined_later(record, definitions) if not view.services_of_app(app)
+    )
 
 
 def changed_apps(
     view: View, record: Recreation, definitions: Sequence[Snapshot]
 ) -> tuple[str, ...]:
-    """Return the apps whose volumes may have the data of a later release than they run."""
+    """Return the apps whose volumes may have the data of a later release than they have."""
+    return tuple(
+        app for app in _defined_later(record, definitions) if view.services_of_app(app)
+    )
+
+
+def _defined_later(record: Recreation, definitions: Sequence[Snapshot]) -> list[str]:
     start, end = record.backup_taken_at, min(record.at or record.created_at, record.created_at)
-    known = {s.tags.get("app", "") for s in definitions if s.time <= start}
-    changed = {s.tags.get("app", "") for s in definitions if start < s.time <= end}
-    return tuple(sorted(app for app in known & changed if app and view.services_of_app(app)))
+    apps = {s.tags.get("app", "") for s in definitions if start < s.time <= end}
+    return sorted(apps - {"", *record.replaced})
 
 
 def plan_lost_data(
     view: View, record: Recreation, app: str, saved: Sequence[Saved]
 ) -> Restoration:
     """Plan the restore of as many of an app's awaited volumes as the new nodes can take."""
-    cluster = view.cluster()
-    own = [s for s in saved if cluster and s.cluster == cluster.id and not s.is_replaced_data]
+    own = own_snapshots(view, saved)
     awaited = [volume for volume in awaited_volumes(view) if volume.app == app]
     homes = {volume.node_id for volume in volumes_of_app(view, app)}
     is_together = len(homes) == 1 and bool(awaited)
@@ -107,7 +124,13 @@ def plan_lost_data(
             planned, chosen = _plan(view, app, more, node), more
         except (FailedPrecondition, NotFound) as error:
             left_out.append(str(error))
-    return Restoration(planned.volumes, tuple(left_out))
+    copies, refusals = plan_copies(view, record, app, own, planned.volumes)
+    return Restoration((*planned.volumes, *copies), (*left_out, *refusals))
+
+
+def own_snapshots(view: View, saved: Sequence[Saved]) -> list[Saved]:
+    cluster = view.cluster()
+    return [s for s in saved if cluster and s.cluster == cluster.id and not s.is_replaced_data]
 
 
 def _snapshot_of(
@@ -123,7 +146,11 @@ def _snapshot_of(
                 f" that name, which may be newer. To use it: `shoal volume use {volume.volume}"
                 f" --node {node.hostname}`. To use the backup: `{restore}`"
             )
-    found = [s for s in saved if (s.repository, s.copy) == (name, volume.copy)]
+    # A volume that a global service mounts too is saved under its node's name.
+    copies = volume.copy, f"@{former_name(volume.hostname)}"
+    found = [
+        replace(s, copy=copies[0]) for s in saved if s.repository == name and s.copy in copies
+    ]
     if not found:
         raise NotFound(f"the place has no backup of this cluster's volume {name}")
     if not (earlier := [s for s in found if at is None or s.taken_at <= at]):

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterable, Container, Iterable
+from collections.abc import AsyncIterable, Container, Iterable, Iterator
 from datetime import datetime
 from functools import partial
 
@@ -39,7 +39,7 @@ from manager.store.codec import encode, encode_object
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
-from manager.store.keys import CLUSTER, describe_key
+from manager.store.keys import CLUSTER, describe_key, object_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
 from manager.view import View
@@ -57,7 +57,7 @@ from shoal.common.pki.identity import Identity, IdentityStore, identity_of
 from shoal.model.api.volume_backups import RestoreRequest
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.backup import Contents, HostState, RestoreReport
-from shoal.model.changes import Create, Delete, Group
+from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.errors import FailedPrecondition, Internal
 from shoal.model.ids import ClusterID, IdSource, NodeID
 from shoal.model.objects import ManagerInfo, Node
@@ -204,13 +204,12 @@ class Restorer(Struct, frozen=True):
             forced_at=now,
             data_path_port=self.config.vxlan_port,
         )
-        # The old CAs never reach the new store.
+        # Neither the old CAs nor a replaced passphrase ever reach the new store.
         renewed = Record(CLUSTER, encode_object(cluster))
         authorities = Authorities(await memory_of([renewed]), sealer)
         info = await self._new_member(snapshot, authorities, me, incarnation)
-        await write_records(
-            self.kv, (renewed if r.key == CLUSTER else r for r in snapshot.records)
-        )
+        changes = Update(cluster), *reading_from(snapshot.memory, origin.source, sealer, now)
+        await write_records(self.kv, _changed(snapshot.records, changes))
         record = separation.record_of(self.ids.new(), snapshot.header.taken_at, origin.at, now)
         node = Node(
             id=me,
@@ -225,7 +224,6 @@ class Restorer(Struct, frozen=True):
         await self._apply(
             (
                 *separation.steps(snapshot.memory, record),
-                lambda view: reading_from(view, origin.source, sealer, now),
                 lambda _: (Create(node), Create(mesh), Create(member)),
             )
         )
@@ -293,6 +291,16 @@ class Restorer(Struct, frozen=True):
                 await memory.wait_for(outcome.revision)
             group.stop()
         return memory
+
+
+def _changed(records: Iterable[Record], changes: Iterable[Change]) -> Iterator[Record]:
+    """Yield the records with some of their objects updated or deleted."""
+    by_key = {object_key(change.object): change for change in changes}
+    for record in records:
+        if (change := by_key.get(record.key)) is None:
+            yield record
+        elif not isinstance(change, Delete):
+            yield Record(record.key, encode_object(change.object))
 
 
 def _was_beside_swarm(snapshot: Snapshot) -> bool:

@@ -8,7 +8,10 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.records.git_deploys import is_removed
+from manager.backup.images.status import images_of
 from manager.backup.restore import anonymous_volumes
+from manager.backup.restore.node_copies import global_users
 from manager.backup.restore.old_nodes import old_id, old_name
 from manager.backup.volumes.coverage import all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
@@ -19,9 +22,11 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_temporary
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.apps.versions import app_of
-from shoal.model.backup import ConstraintWaivers
+from shoal.model.backup import BackupSchedule, ConstraintWaivers
 from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import is_global, is_job, job_schedule
+from shoal.model.git.reviews import ReviewApp
+from shoal.model.git.sources import GitBranch, GitLog
 from shoal.model.ids import NodeID
 from shoal.model.image_backups import ImageRecoveryFailure
 from shoal.model.ingress.dns_records import DnsAddresses
@@ -30,7 +35,7 @@ from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.reboots import RollingReboot
-from shoal.model.recreation import RECREATED, Recreation
+from shoal.model.recreation import RECREATED, NodeCopy, Recreation
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.shoal_labels import AT_UPDATES
@@ -70,6 +75,7 @@ def steps(backup: View, record: Recreation) -> tuple[Step, ...]:
         lambda view: map(Delete, view.nodes()),
         lambda view: (Delete(r) for kind in _OF_THE_OLD_CLUSTER for r in view.all_keyed(kind)),
         _end_backups,
+        _forget_review_branches,
         lambda view: _hold_services(view, _completed(backup, view, record)),
     )
 
@@ -198,16 +204,22 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
     """Add what only the backup knows, and choose the services to stop."""
     excluded = _excluded(backup)
     running = [service for service in view.services() if not is_stopped(view, service)]
-    per_node = {
-        name
-        for volume in all_volumes(backup)
-        if not volume.can_move and volume.volume not in excluded
-        for name in volume.services
-    } | {
-        spec.name
+    of_nodes = [v for v in all_volumes(backup) if not v.can_move and v.volume not in excluded]
+    per_node = {n for v in of_nodes if not global_users(view, v.volume) for n in v.services}
+    per_node |= {service.spec.name for service in running if _must_be_built(view, service)}
+    claimed = {(claim.volume, claim.node_id) for claim in backup.all_keyed(VolumeClaim)}
+    copies = tuple(
+        NodeCopy(app=volume.app, volume=volume.volume, hostname=volume.hostname)
+        for volume in of_nodes
+        if global_users(view, volume.volume) and (volume.volume, volume.node_id) not in claimed
+    )
+    has_backups = bool(view.all_keyed(BackupSchedule))
+    unsaved = [copy.description for copy in copies if not has_backups] + [
+        f"{volume} of service {spec.name}"
         for spec in (s.spec for s in running if s != proxy_service(view))
-        if is_global(spec) and not app_of(spec.labels) and local_volumes(spec)
-    }
+        if is_global(spec) and not app_of(spec.labels)
+        for volume in local_volumes(spec)
+    ]
     return replace(
         record,
         homes=tuple(sorted({volume.hostname for volume in all_volumes(backup)})),
@@ -228,7 +240,26 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
             if volume.name not in excluded
         ),
         excluded=tuple(sorted(excluded.values())),
+        copies=copies if has_backups else (),
+        unsaved=tuple(sorted(unsaved)),
     )
+
+
+def _must_be_built(view: View, service: Service) -> bool:
+    """Whether it is of a review app whose images no backup has, and no git source builds."""
+    review = view.keyed(ReviewApp, app_of(service.spec.labels))
+    if review is None or review.expires is None:
+        return False
+    specs = (one.spec for one in view.services_of_app(review.own_name))
+    return any(image.is_from_deploy for spec in specs for image in images_of(spec))
+
+
+def _forget_review_branches(view: View) -> Iterator[Change]:
+    """Make git sources build their review apps again after the take-over."""
+    for branch in view.all_keyed(GitBranch):
+        if branch.is_review and not is_removed(view, branch):
+            yield Delete(branch)
+            yield from map(Delete, filter(None, [view.keyed(GitLog, branch.app)]))
 
 
 def _is_held(view: View, service: Service) -> bool:

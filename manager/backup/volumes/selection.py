@@ -27,7 +27,7 @@ _APP = re.compile(r"\w[\w.-]{0,199}")
 
 
 def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Group:
-    """Store which apps the schedule covers. Their backups are due now."""
+    """Store which apps the schedule covers. Their backups and the cluster's are due now."""
     check_selection(selection)
     if view.keyed(BackupSchedule, SCHEDULED) is None:
         raise FailedPrecondition(
@@ -43,7 +43,7 @@ def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Gro
         retention=selection.retention,
         round=1 + (before.round if before else max(served, default=0)),
     )
-    return Group((put(view, schedule),), "volumes scheduled")
+    return Group((put(view, schedule), *protection_changed(view, now)), "volumes scheduled")
 
 
 def check_selection(selection: VolumeSelection) -> None:
@@ -57,6 +57,22 @@ def check_selection(selection: VolumeSelection) -> None:
 def check_app_name(app: str) -> None:
     if not _APP.fullmatch(app):
         raise InvalidArgument(f"{app[:80]!r} is not a valid app name")
+
+
+def protection_changed(view: View, now: datetime) -> tuple[Change, ...]:
+    """Return the changes that make the cluster's backup due, so that a recovery has the change.
+
+    They conflict with the result of a running backup, which is therefore taken again.
+    """
+    return tuple(
+        Update(replace(schedule, due_at=min(schedule.due_at, now), error=""))
+        for schedule in view.all_keyed(BackupSchedule)
+    )
+
+
+def deselect_volumes(view: View, now: datetime) -> Group:
+    changes = deselecting(view)
+    return Group(changes and (*changes, *protection_changed(view, now)), "volumes left out")
 
 
 def deselecting(view: View) -> tuple[Change, ...]:

@@ -13,10 +13,13 @@ from shoal.model.alerts import Alert
 from shoal.model.api.problems import Problem
 from shoal.model.errors import Unavailable
 from shoal.model.formats.addresses import host_and_port
+from shoal.model.formats.wording import utc_text
 from shoal.model.ids import NodeID
+from shoal.model.spec.cluster import NAME_LABEL
 
 _LOG_LINES = 10
 _LINE_LENGTH = 300
+_NAME_LENGTH = 64
 
 
 class PartlyDelivered(Unavailable):
@@ -42,6 +45,8 @@ class Message(Struct, frozen=True, kw_only=True):
     resolved_at: datetime | None
     link: str
     cluster: str
+    cluster_name: str
+    recovered_at: datetime | None
     manager: str
 
     @property
@@ -49,9 +54,16 @@ class Message(Struct, frozen=True, kw_only=True):
         word = RESOLVED if self.status == RESOLVED else self.severity
         return f"[{word}] {self.title[:_LINE_LENGTH]}"
 
+    @property
+    def _sender(self) -> str:
+        """A cluster from a backup has the old one's ID, and may have its name and hostnames."""
+        name = f" of cluster {self.cluster_name}" if self.cluster_name else ""
+        since = f" (recovered {utc_text(self.recovered_at)})" if self.recovered_at else ""
+        return f"{self.manager}{name}{since}"
+
     def body(self, max_bytes: int) -> str:
         """Return the body, dropping log lines to fit but always keeping the link."""
-        ending = f"\n\n{self.link}\nAlert {self.id}, sent by {self.manager}"
+        ending = f"\n\n{self.link}\nAlert {self.id}, sent by {self._sender}"
         room, logs = max(0, max_bytes - len(ending.encode())), self.logs
         while logs and len(self._text(logs).encode()) > room:
             logs = logs[1:]
@@ -76,6 +88,7 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
     """Build an alert's message. `problem` is its current problem, if still firing."""
     cluster, node = view.cluster(), view.node(me)
     logs, actions = (problem.logs[-_LOG_LINES:], problem.actions) if problem else ((), ())
+    name = cluster.spec.labels.get(NAME_LABEL, "") if cluster is not None else ""
     return Message(
         id=alert.name,
         status="firing" if alert.resolved_at is None else RESOLVED,
@@ -93,6 +106,8 @@ def message_of(view: View, me: NodeID, alert: Alert, problem: Problem | None) ->
         resolved_at=alert.resolved_at,
         link=f"{_dashboard(view, me)}/#/alerts?id={alert.name}",
         cluster=cluster.id if cluster is not None else "",
+        cluster_name=printable(name[:_NAME_LENGTH]),
+        recovered_at=cluster.forced_at if cluster is not None else None,
         manager=printable(node.hostname) if node is not None else me,
     )
 

@@ -1,19 +1,23 @@
-"""What still points to the old hosts after a restore: this machine, tokens and DNS records."""
+"""What still points to the old hosts after a restore: this machine, tokens, webhooks, DNS."""
 
 from functools import partial
 
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.host_info import HostInfo, host_info
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
 from shoal.cli.client.selection import readable_clusters
 from shoal.cli.client.waiting import patiently
+from shoal.cli.ingress.floating_ip import floating_status
 from shoal.common.error_text import printable
+from shoal.model.api.git_routes import SOURCE_LIST
+from shoal.model.api.git_sources import SourceStatus
 from shoal.model.api.shoal_routes import INGRESS_STATUS, TOKEN_LIST
 from shoal.model.api.tokens import TokenStatus
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.dns_records import answering_name
+from shoal.model.ingress.floating_ip import FloatingIPStatus
 
 _NAMED = 20
 
@@ -23,6 +27,7 @@ async def conclude_restore(client: Client) -> None:
     steps = {
         "Run `shoal cluster connect USER@HOST` for this host": _save_host,
         "Check `shoal token ls` for tokens of the old managers": about_tokens,
+        "Check the webhook URLs of `shoal git ls APP`": about_webhooks,
         "Check the DNS records against `shoal ingress status`": _about_dns,
     }
     lines = []
@@ -70,11 +75,28 @@ def _put_first(info: HostInfo, url: str, cluster: SavedCluster) -> None:
     cluster.learned, cluster.stamp = [], ""
 
 
+async def about_webhooks(client: Client) -> list[str]:
+    """Name the git sources whose webhook URL has a manager's address instead of a domain."""
+    try:
+        apps = [s.app for s in await client.get(SOURCE_LIST.path(), list[SourceStatus])]
+    except UnknownRoute:  # a manager before 0.4
+        return []
+    if not apps:
+        return []
+    advice = (
+        "A git webhook's URL contains an old manager's address, unless it has the dashboard's"
+        f" domain. If you use one for {first_names(apps, _NAMED)}, give the git server the URL"
+        " that `shoal git ls APP` prints now; until then, a push is found within a minute."
+    )
+    return [advice]
+
+
 async def _about_dns(client: Client) -> list[str]:
-    return about_dns(await client.get(INGRESS_STATUS.path(), IngressStatus))
+    ingress = await client.get(INGRESS_STATUS.path(), IngressStatus)
+    return about_dns(ingress, await floating_status(client))
 
 
-def about_dns(ingress: IngressStatus) -> list[str]:
+def about_dns(ingress: IngressStatus, floating: FloatingIPStatus) -> list[str]:
     """Say where visitors must be sent now. Records that Shoal manages need no change."""
     urls = (route.url.partition("://")[2] for route in ingress.routes)
     served = {url.partition("/")[0] for url in urls} - {""}
@@ -83,7 +105,19 @@ def about_dns(ingress: IngressStatus) -> list[str]:
         return []
     hosts = [host for host in ingress.hosts if host.state != "down"]
     live = ", ".join(address for host in hosts for address in host.public_addresses)
-    target = ingress.floating_ip or live or "the addresses that `shoal ingress status` shows"
+    target = live or "the addresses that `shoal ingress status` shows"
+    subject = f"the DNS records of {first_names(domains, _NAMED)}"
     if ingress.proxies and ingress.proxies.has_proxies:
-        return [f"Point your load balancer, CDN or tunnel to {target}."]
-    return [f"Point the DNS records of {first_names(domains, _NAMED)} to {target}."]
+        subject = "your load balancer, CDN or tunnel"
+    if not floating.address:
+        return [f"Point {subject} to {target}."]
+    state = "is kept"
+    if floating.is_paused or floating.is_restored:
+        state = "returns with " + (
+            "the take-over" if floating.is_paused else "`shoal ingress on`"
+        )
+    advice = (
+        f"The floating IP {floating.address} {state}, so visitors need no DNS change. Only if"
+        f" the new hosts are in another network, point {subject} to {target}."
+    )
+    return [advice]

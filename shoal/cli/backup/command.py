@@ -174,6 +174,7 @@ async def _schedule(client: Client, arguments: argparse.Namespace) -> int:
             lambda: volume_schedule.apply(client, selection),
             "The schedule is stored, but its volumes may not be",
         )
+        status = await _progress(client)  # the selection has made another backup due
     return await _wait_for_backup(client, status)
 
 
@@ -181,8 +182,7 @@ async def _select_volumes(client: Client, arguments: argparse.Namespace) -> int:
     selection = await volume_schedule.selection(client, arguments)
     with reminding("Still waiting for the leader to check the destination"):
         await volume_schedule.apply(client, selection)
-    volumes = await volume_schedule.finished_status(client)
-    return _print(await _progress(client), volumes)
+    return await _wait_for_backup(client, await _progress(client))
 
 
 async def _now(client: Client, _: argparse.Namespace) -> int:

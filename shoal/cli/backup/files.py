@@ -49,6 +49,10 @@ def ask_passphrase(*, is_new: bool) -> str:
         raise InvalidArgument(
             f"a passphrase is needed: type it at a terminal, or set {PASSPHRASE}"
         )
+    return checked_passphrase(passphrase)
+
+
+def checked_passphrase(passphrase: str) -> str:
     try:
         passphrase.encode()
     except UnicodeError as error:

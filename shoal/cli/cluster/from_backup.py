@@ -4,6 +4,8 @@ import argparse
 import asyncio
 import os
 import posixpath
+import sys
+from datetime import datetime
 
 import msgspec
 from msgspec import Struct
@@ -16,6 +18,7 @@ from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.waiting import patiently
 from shoal.cli.cluster.checks import Objection
 from shoal.cli.cluster.enrollment import Recruit
+from shoal.cli.cluster.passphrases import OLD_PASSPHRASE, choose_passphrases
 from shoal.common.backup import s3
 from shoal.common.backup.file_names import parse_name
 from shoal.common.backup.storage import open_storage
@@ -51,6 +54,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="with --from: the old cluster is gone, so start backups and cron jobs at the end",
     )
     files.add_s3_arguments(parser)
+    parser.epilog = (
+        f"{parser.epilog} A backup from before a change of the passphrase also needs the"
+        f" earlier one, from {OLD_PASSPHRASE} or a prompt."
+    )
 
 
 def prepare(arguments: argparse.Namespace) -> None:
@@ -153,7 +160,10 @@ async def read_backup(arguments: argparse.Namespace) -> Backup:
     given, host_dir = arguments.file, arguments.host_dir
     at = None if arguments.at is None else parse_time(arguments.at, SystemClock().now())
     await places.choose_file(arguments, allows_time_for_file=True)
+    arguments.passphrase, current = await choose_passphrases(arguments)
     snapshot = await files.read_cluster_backup(arguments)
+    arguments.passphrase = current
+    _warn_of_newer_file(arguments.file, at)
     facts = await asyncio.to_thread(facts_of, snapshot, arguments.file)
     place = posixpath.dirname(arguments.file)
     if not (is_remote := s3.is_url(place)):
@@ -177,6 +187,15 @@ async def read_backup(arguments: argparse.Namespace) -> Backup:
         local_directory="" if is_remote else place,
         folders=folders,
     )
+
+
+def _warn_of_newer_file(file: str, at: datetime | None) -> None:
+    if at is not None and (parsed := parse_name(posixpath.basename(file))) and parsed[1] > at:
+        print(
+            "warning: the named file is newer than --at, which applies only to the volumes. For"
+            " the cluster's state of that time, give --from the file's directory.",
+            file=sys.stderr,
+        )
 
 
 async def _repositories_beside(arguments: argparse.Namespace, place: str) -> tuple[str, ...]:

@@ -9,8 +9,7 @@ from shoal.common.error_text import printable
 from shoal.model.api.docker_routes import SWARM_INSPECT, SWARM_UPDATE
 from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
-
-NAME_LABEL = "io.shoal.cluster.name"
+from shoal.model.spec.cluster import NAME_LABEL
 
 
 class Swarm(SwarmJSON, frozen=True, kw_only=True):

@@ -7,15 +7,17 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 
 from shoal.cli.apps.display import Display
-from shoal.cli.backup.after_restore import about_dns, about_tokens
+from shoal.cli.backup.after_restore import about_dns, about_tokens, about_webhooks
 from shoal.cli.backup.replicated_volumes import carry_out
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.waiting import OUTAGE_SECONDS, patiently
 from shoal.cli.cluster.from_backup import read_status
 from shoal.cli.cluster.take_over import describe_paused, take_over
 from shoal.cli.confirmation import confirm, has_terminal
+from shoal.cli.ingress.floating_ip import floating_status
 from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
@@ -30,6 +32,7 @@ from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.recreation import (
     LaterApps,
+    LaterDefinition,
     LostDataRequest,
     LostDataRestore,
     Origin,
@@ -58,15 +61,20 @@ class Recovery:
         self._display = display
         self._errors = defaultdict[str, list[str]](list)
         self._remarks: list[str] = []
+        self._without_definition: dict[str, str] = {}
+        self._obstacles: list[str] = []
+        self._newer: list[str] = []
         self._held: set[str] = set()
         self._turns = asyncio.Semaphore(_APPS_AT_ONCE)
 
     async def run(self, origin: Origin) -> RecreationStatus:
         """Return the status once nothing more happens by itself."""
         await self._post(shoal_routes.RECREATION_CONTINUE.path(), origin)
+        await self._use_later_definitions()
         status = await self._status()
         with_data, waiting = status.awaited_data, {*status.awaited_images, *status.awaited_data}
-        self._held = set(waiting)
+        waiting -= self._without_definition.keys()
+        self._held = {*waiting, *self._without_definition}
         await self._start()
         pace = Pace()
         async with asyncio.TaskGroup() as group:
@@ -83,6 +91,39 @@ class Recovery:
         for volume in (await self._status()).to_replicate:
             await self._replicate(volume)
         return await self._wait_for_services()
+
+    async def _use_later_definitions(self) -> None:
+        """Replace outdated apps before they get data that a later release has written."""
+        path = shoal_routes.RECREATION_LATER_APPS.path()
+        try:
+            later = await patiently(lambda: self._client.get(path, LaterApps))
+        except ClusterError as error:
+            self._obstacles.append(
+                f"Apps that were deployed after this backup are unknown: {error}"
+            )
+            return
+        # Changed apps come first: they may have given a port or a domain to a new one.
+        for app in (*later.changed, *later.apps):
+            self._show(app, "Fetching", "its newer definition")
+            try:
+                await self._use_definition(app)
+            except UnknownRoute:
+                self._without_definition[app] = (
+                    "that needs Shoal 0.5: run `shoal cluster upgrade`"
+                )
+            except ClusterError as error:
+                self._without_definition[app] = str(error)
+
+    async def _use_definition(self, app: str) -> None:
+        path, request = shoal_routes.RECREATION_DEFINITION.path(), LostDataRequest(app=app)
+        used = await patiently(
+            lambda: self._client.call("POST", path, LaterDefinition, body=request)
+        )
+        self._remarks += used.remarks
+        if used.defined_at is not None:
+            self._newer.append(
+                f"App {app} has its newer definition of {utc_text(used.defined_at)}."
+            )
 
     async def _start(self, *apps: str) -> None:
         """Start these apps' stopped services, and those of all that wait for nothing."""
@@ -176,20 +217,36 @@ class Recovery:
     async def conclude(self, status: RecreationStatus, *, takes_over: bool) -> int:
         """Print what runs and what is left to do, offer the take-over; return the exit code."""
         late = [service for service in status.services if not service.is_ready]
+        client = self._client
         obstacles = [
+            *self._obstacles,
+            *(
+                f"App {app} was deployed or changed after this backup, and that definition is"
+                f" not restored: {why.rstrip('.')}. To use its project instead, run"
+                f" `{app_command('restore', app)}` if it has volumes, and `shoal deploy`."
+                for app, why in self._without_definition.items()
+            ),
             *(f"{app}: {text}" for app in status.awaited_data for text in self._errors[app]),
             *status.obstacles,
             *(f"Service {s.name} does not run: {s.reason or 'it has no task'}" for s in late),
         ]
-        failing = {*status.awaited_data, *(s.app or s.name for s in late)}
+        failing = {
+            *self._without_definition,
+            *status.awaited_data,
+            *(s.app or s.name for s in late),
+        }
         running = sorted(_apps_of(status) - failing)
         print(f"Its state is that of the backup of {utc_text(status.backup_taken_at)}.")
+        for line in self._newer:
+            print(printable(line))
         print(printable(f"Running: {', '.join(running) or 'nothing'}"))
         _print_list("Not working yet", obstacles)
         remarks = [
-            *await self._about_later_apps(),
-            *about_dns(await self._ingress()),
-            *await patiently(lambda: about_tokens(self._client)),
+            *about_dns(
+                await self._ingress(), await patiently(partial(floating_status, client))
+            ),
+            *await patiently(partial(about_tokens, client)),
+            *await patiently(partial(about_webhooks, client)),
             *self._remarks,
             *status.remarks,
         ]
@@ -202,25 +259,6 @@ class Recovery:
                 " is missing"
             )
         return 0
-
-    async def _about_later_apps(self) -> list[str]:
-        path = shoal_routes.RECREATION_LATER_APPS.path()
-        try:
-            later = await patiently(lambda: self._client.get(path, LaterApps))
-        except ClusterError as error:
-            return [f"Check for apps that were deployed after this backup: {error}"]
-        absent = [
-            f"App {app} was first deployed after this backup, and has backups of its own. To"
-            f" bring it back: `{app_command('restore', app, ('--deploy',))}`."
-            for app in later.apps
-        ]
-        return absent + [
-            f"App {app} was changed after this backup, so its data may be newer than its"
-            " release and settings. Deploy it again. Without its project, before the take-over:"
-            f" `shoal rm {app} --volumes`, which deletes what it has written here, and"
-            f" `{app_command('restore', app, ('--deploy',))}`."
-            for app in later.changed
-        ]
 
     async def _ingress(self) -> IngressStatus:
         path, deadline = shoal_routes.INGRESS_STATUS.path(), monotonic() + _ADDRESS_SECONDS

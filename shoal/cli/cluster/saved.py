@@ -21,11 +21,12 @@ from shoal.cli.client.saved_clusters import (
     edit_clusters,
 )
 from shoal.cli.client.selection import CLUSTER_VARIABLE
-from shoal.cli.cluster.own_name import NAME_LABEL, store_name
+from shoal.cli.cluster.own_name import store_name
 from shoal.cli.subcommands import Subcommands
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument
+from shoal.model.spec.cluster import NAME_LABEL
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 

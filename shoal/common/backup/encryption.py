@@ -58,6 +58,17 @@ async def decrypt(
             raise InvalidArgument(f"{name} is damaged or incomplete") from error
 
 
+async def opens_file(file: AsyncIterable[bytes], passphrase: str, name: str = "") -> bool:
+    """Whether a passphrase fits a file. Given its `name`, raise if the header is damaged."""
+    try:
+        await _file_key(await ChunkReader(file).read(_HEADER_BYTES), passphrase, name)
+    except InvalidArgument as error:
+        if name and not isinstance(error.__cause__, InvalidTag):
+            raise
+        return False
+    return True
+
+
 async def _file_key(head: bytes, passphrase: str, name: str) -> bytes:
     if not head.startswith(_VERSION):
         raise InvalidArgument(f"{name} is {'not a backup of Shoal' if head else 'empty'}")

@@ -300,6 +300,9 @@ RECREATION_START = Route("POST", "/shoal/v1/recreation/start", ADMIN, feature="b
 RECREATION_LATER_APPS = Route(
     "GET", "/shoal/v1/recreation/later-apps", ADMIN, stream=True, feature="backups"
 )
+RECREATION_DEFINITION = Route(
+    "POST", "/shoal/v1/recreation/definition", ADMIN, stream=True, feature="backups"
+)
 HOST_STATE = Route("GET", "/shoal/v1/host/assignments", ADMIN)
 HOST_STORE = Route("GET", "/shoal/v1/host/store", ADMIN, stream=True)
 HOST_STORE_DIGEST = Route("GET", "/shoal/v1/host/store/digest", ADMIN, stream=True)

@@ -61,6 +61,10 @@ class EncryptionConfig(SwarmJSON, frozen=True, kw_only=True):
     auto_lock_managers: bool = always(False)
 
 
+NAME_LABEL = "io.shoal.cluster.name"
+"""The label of a cluster's spec that has its name."""
+
+
 class ClusterSpec(SwarmJSON, frozen=True, kw_only=True):
     """The cluster's settings."""
 

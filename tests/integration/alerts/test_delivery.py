@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 from aiosmtpd.smtp import SMTP, AuthResult
+from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.monitoring.alerts.channel_specs import checked
@@ -29,7 +30,8 @@ from shoal.model.api.alerts import ChannelSpec
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
-from tests.builders import START, make_node, tables
+from shoal.model.spec.cluster import NAME_LABEL
+from tests.builders import START, make_cluster, make_node, tables
 from tests.http_receiver import http_receiver
 from tests.loopback import free_port
 from tests.tls_authority import TlsAuthority
@@ -73,6 +75,18 @@ async def test_webhook_gets_fields_and_text_without_mentions() -> None:
     assert (alert["logs"][-1], alert["link"]) == ("no database", LINK)
     assert not any(unsafe in alert["text"] for unsafe in ("<!channel>", "@all", "\x1b"))
     assert len(alert["content"]) <= 2000
+
+
+def test_message_tells_a_recovered_cluster_from_the_old_one_with_its_name() -> None:
+    old = make_cluster()
+    old = replace(old, spec=replace(old.spec, labels={NAME_LABEL: "prod"}))
+    alert = alert_of(PROBLEM, "a1", START)
+    before, after = (
+        message_of(tables(make_node(), cluster), NodeID("n1"), alert, PROBLEM).body(500)
+        for cluster in (old, replace(old, forced_at=START))
+    )
+    assert before.endswith("sent by host-n1 of cluster prod")
+    assert after.endswith(f"of cluster prod (recovered {START:%Y-%m-%d %H:%M:%S} UTC)")
 
 
 async def test_ntfy_gets_the_last_lines_and_the_link_within_its_limit() -> None:

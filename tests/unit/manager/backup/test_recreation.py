@@ -1,9 +1,12 @@
 """A cluster that is created from a backup has none of the old nodes, and waits for its data."""
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
 from manager.backup.restore import separation
+from manager.backup.restore.new_source import reading_from
+from manager.backup.restore.node_copies import with_snapshots
 from manager.backup.restore.recreation_report import recreation_status
 from manager.backup.restore.recreation_steps import (
     changed_apps,
@@ -13,16 +16,23 @@ from manager.backup.restore.recreation_steps import (
     starting,
 )
 from manager.backup.volumes.catalog import Saved
+from manager.backup.volumes.storages import Storages
 from manager.orchestration.control_loop.table import TABLE
+from manager.store.encryption import Sealer
 from manager.store.tables import Tables
 from manager.view import is_stopped
 from shoal.common.backup.restic import Snapshot
+from shoal.model.api.volume_backups import BackupSource
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.placement import AppPlacement, PathRule, PathUse
+from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import AppVersion, VersionState
-from shoal.model.backup import SCHEDULED, BackupSchedule, Destination, ScheduleSpec
+from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials, Destination, ScheduleSpec
+from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.changes import Decision, Group
 from shoal.model.container import Mount
+from shoal.model.git.reviews import ReviewApp
+from shoal.model.git.sources import GitBranch
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import JobStatus
 from shoal.model.recreation import RECREATED, Recreation
@@ -33,6 +43,7 @@ from shoal.model.spec.task import Placement
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.states import NodeState, TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
+from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     NodeVolumes,
@@ -170,14 +181,131 @@ def test_pinned_host_path_is_not_created_empty_on_a_host_with_the_old_name():
     assert "waits for host path /srv/db on old-host-n1" in waiting.reason
 
 
-@pytest.mark.parametrize(
-    ("app", "start"), [("shop", "shoal app start --app shop"), ("", "docker service update db")]
+GLOBAL = ServiceMode(global_=Global())
+SCHEDULE = BackupSchedule(
+    id=BackupSchedule.id_for(SCHEDULED),
+    spec=ScheduleSpec(cron="@daily", destination=Destination(location="/backups"), keep=3),
+    sealed=b"",
+    due_at=NOW,
 )
-def test_global_service_with_a_volume_stays_stopped(app, start):
-    db = service("db", ROWS, app=app, mode=ServiceMode(global_=Global()))
-    view = recreated(db, make_task("t1", db, slot=0), having("n1", "rows"))
+COVERING = SCHEDULE, VolumeSchedule(id=VolumeSchedule.id_for(SCHEDULED))
+OF_BOTH = saved(copy="@host-n1"), saved(copy="@host-n2")
+
+
+def with_global_service(*objects, app="shop", **options):
+    agent = service("agent", ROWS, app=app, mode=GLOBAL)
+    tasks = make_task("t1", agent, slot=0), make_task("t2", agent, slot=0, node="n2")
+    reports = having("n1", "rows"), having("n2", "rows")
+    return recreated(agent, *tasks, *reports, *objects, **options)
+
+
+def restore(view, *backups):
+    """Plan as the handler does, and store that the restore has succeeded."""
+    view.put(with_snapshots(view, record(view), "shop", backups))
+    planned = plan(view, *backups)
+    done = tuple(replace(volume, is_done=True) for volume in planned.volumes)
+    fields = {"app": "shop", "from_app": "shop", "run": "r", "state": "done"}
+    view.put(AppRestore(id=AppRestore.id_for("shop"), volumes=done, **fields))
+    return {volume.hostname: volume.snapshot for volume in done}, planned.omissions
+
+
+@pytest.mark.parametrize(("app", "schedule"), [("shop", ()), ("", COVERING)])
+def test_global_service_that_no_backup_covers_runs_and_is_named(app, schedule):
+    view = with_global_service(*schedule, app=app)
+    assert placed(view) == {"agent"}
+    assert not status(view).obstacles
+    assert any("began empty, as no backup has them: rows" in r for r in status(view).remarks)
+
+
+def test_global_service_starts_after_each_node_has_its_copy():
+    view = with_global_service(*COVERING, nodes=("host-n2", "z", "zz"))
     assert placed(view) == set()
-    assert start in status(view).obstacles[0]
+    assert status(view).awaited_data == ("shop",)
+    assert restore(view, *OF_BOTH)[0] == {"host-n2": "rows/@host-n2@0", "z": "rows/@host-n1@0"}
+    assert placed(view) == {"agent"}
+    assert restore(view, *OF_BOTH) == ({}, ())
+    assert (status(view).awaited_data, status(view).obstacles) == ((), ())
+
+
+def test_global_service_runs_on_fewer_nodes_and_the_other_copy_is_an_obstacle():
+    view = with_global_service(*COVERING)
+    assert restore(view, *OF_BOTH)[0] == {"a": "rows/@host-n1@0"}
+    assert placed(view) == {"agent"}
+    (obstacle,) = status(view).obstacles
+    assert "rows of node host-n2 is only in the backups" in obstacle
+
+    view.put(
+        ServiceStop(id="service-stop/agent", spec_version=view.service("agent").spec_version)
+    )
+    view.put(named("new1", "b"))
+    assert restore(view, *OF_BOTH)[0] == {"b": "rows/@host-n2@0"}
+    assert not status(view).obstacles
+
+
+@pytest.mark.parametrize(("schedule", "runs"), [(COVERING, False), ((SCHEDULE,), True)])
+def test_global_service_waits_for_a_missing_backup_only_if_one_was_scheduled(schedule, runs):
+    view = with_global_service(*schedule, up_to=at(0))
+    assert restore(view, saved(copy="@host-n1", seconds=1))[0] == {}
+    assert bool(placed(view)) == runs != bool(status(view).obstacles)
+
+
+def test_global_service_keeps_the_volume_of_a_reused_host():
+    view = with_global_service(*COVERING)
+    view.put(having("new0", "rows"))
+    assert "a already has one" in restore(view, *OF_BOTH)[1][0]
+    assert placed(view) == set()
+
+
+def test_volume_that_a_global_service_shares_with_a_replica_is_restored_for_both():
+    db = service("db", ROWS)
+    view = with_global_service(db, make_task("t3", db), *COVERING, nodes=("a", "b"))
+    assert placed(view) == set()
+    assert sorted(restore(view, *OF_BOTH)[0].values()) == [one.snapshot for one in OF_BOTH]
+
+
+def test_global_service_with_volumes_named_after_nodes_stays_stopped():
+    mount = replace(ROWS, source="rows-{{.Node.Hostname}}")
+    db = service("db", mount, mode=GLOBAL)
+    view = recreated(db, make_task("t1", db, slot=0), having("n1", "rows-host-n1"), *COVERING)
+    assert placed(view) == set()
+    assert "shoal app start --app shop" in status(view).obstacles[0]
+
+
+def test_volumes_without_a_schedule_are_named():
+    db = service("db", ROWS)
+    for objects, is_named in (((SCHEDULE,), True), (COVERING, False)):
+        remarks = status(recreated(db, make_task("t1", db), *objects)).remarks
+        assert any("schedule --volumes" in remark for remark in remarks) == is_named
+
+
+@pytest.mark.parametrize(
+    ("expires", "advice"),
+    [(at(9999), "shoal deploy --review pr"), (None, "after the take-over")],
+)
+def test_review_app_is_no_obstacle_and_is_named(expires, advice):
+    web = service("shop-pr_web", ROWS, app="shop-pr", image=f"shop-pr-web@sha256:{'0' * 64}")
+    review = ReviewApp(id="review-app/shop-pr", app="shop", name="pr", expires=expires)
+    fields = {"source": "shop", "app": "shop-pr", "branch": "pr", "commit": Commit(id="c")}
+    branch = GitBranch(id="git-branch/shop-pr", state="deployed", attempt="a", **fields)
+    view = recreated(web, make_task("t1", web), review, *([] if expires else [branch]))
+    assert bool(placed(view)) == (expires is None)  # a source deploys no stopped app
+    found = status(view)
+    assert (found.services, found.obstacles, found.awaited_data) == ((), (), ())
+    assert advice in found.remarks[0]
+    assert not view.all_keyed(GitBranch)
+
+
+@pytest.mark.parametrize(("given", "keeps_older"), [("then", True), ("now", False)])
+def test_replaced_passphrases_are_not_stored(given, keeps_older):
+    sealer = Sealer(b"k" * 32)
+    sealed = sealer.seal(msgspec.json.encode(Credentials(passphrase="then")), SCHEDULE.id)
+    older = OldPassphrases(id=OldPassphrases.id_for(SCHEDULED), passphrases=())
+    view = tables(replace(SCHEDULE, sealed=sealed), older)
+    credentials = Credentials(passphrase=given)
+    source = BackupSource(destination=SCHEDULE.spec.destination, credentials=credentials)
+    apply(view, reading_from(view, source, sealer, NOW))
+    assert Storages(view, sealer, None).scheduled() == source
+    assert bool(view.all_keyed(OldPassphrases)) == keeps_older
 
 
 def test_excluded_volume_begins_empty_and_is_named():
@@ -353,7 +481,7 @@ def test_app_that_only_the_place_has_is_named_if_it_is_younger_than_the_backup()
         ((-9, 9), None, ("shop",)),
         ((-9, 9), at(5), ()),
         ((-9, -5), None, ()),
-        ((9,), None, ()),  # the schedule got --volumes after the cluster's backup
+        ((9,), None, ("shop",)),  # its first definition may differ too
         ((-9, 4000), None, ()),  # this cluster has stored it
     ],
 )

@@ -3,14 +3,17 @@
 import argparse
 import asyncio
 import gzip
+import subprocess
+from functools import cache
 
 import msgspec
 import pytest
 
 from shoal.cli.backup import files, places
-from shoal.cli.cluster import from_backup
+from shoal.cli.cluster import from_backup, passphrases
 from shoal.common.backup.encryption import encrypt
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from tests.tools import tool
 
 NAME, OTHER = (f"shoal-{letter * 12}-20200101T030000Z.backup" for letter in "ab")
 RECORDS = {
@@ -19,8 +22,8 @@ RECORDS = {
 }
 
 
-@pytest.fixture(scope="module")
-def content() -> bytes:
+@cache
+def backup_file(passphrase: str) -> bytes:
     encode = msgspec.json.encode
     lines = [{"format": 1}, *({"key": k, "value": encode(v)} for k, v in RECORDS.items())]
 
@@ -28,15 +31,15 @@ def content() -> bytes:
         yield gzip.compress(b"".join(encode(line) + b"\n" for line in lines))
 
     async def encrypted():
-        return b"".join([chunk async for chunk in encrypt(snapshot(), "secret")])
+        return b"".join([chunk async for chunk in encrypt(snapshot(), passphrase)])
 
     return asyncio.run(encrypted())
 
 
 @pytest.fixture
-def place(tmp_path, content, monkeypatch):
+def place(tmp_path, monkeypatch):
     monkeypatch.setenv(files.PASSPHRASE, "secret")
-    (tmp_path / NAME).write_bytes(content)
+    (tmp_path / NAME).write_bytes(backup_file("secret"))
     (tmp_path / "volumes/rows").mkdir(parents=True)
     return tmp_path
 
@@ -100,3 +103,64 @@ def test_temporary_keys_for_the_new_schedule_cause_a_warning(place, monkeypatch,
     monkeypatch.setattr(files, "access_to", with_token)
     assert read("--from", place).origin.source.credentials.session_token == token
     assert ("AWS_SESSION_TOKEN" in capsys.readouterr().err) == bool(token)
+
+
+NEWER = NAME.replace("20200101", "20200201")
+EARLIER = "--at", "2020-01-15"
+
+
+@pytest.fixture
+def changed(place):
+    """A place whose schedule has got the passphrase `current` after its first backup."""
+    (place / NEWER).write_bytes(backup_file("current"))
+    return place
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(("given", "old"), [("current", "secret"), ("secret", "current")])
+def test_earlier_time_is_read_with_both_passphrases(changed, monkeypatch, given, old):
+    monkeypatch.setenv(files.PASSPHRASE, given)
+    monkeypatch.setenv(passphrases.OLD_PASSPHRASE, old)
+    backup = read("--from", changed, *EARLIER)
+    assert backup.file == str(changed / NAME)
+    assert backup.origin.source.credentials.passphrase == "current"
+
+
+@pytest.mark.release
+@pytest.mark.parametrize(
+    ("given", "other", "asked"),
+    [("current", "secret", "earlier passphrase"), ("secret", "current", "current passphrase")],
+)
+def test_other_passphrase_is_asked_for_and_checked(changed, monkeypatch, given, other, asked):
+    monkeypatch.setenv(files.PASSPHRASE, given)
+    monkeypatch.setattr(passphrases, "has_terminal", lambda: False)
+    with pytest.raises(InvalidArgument, match=f"{asked}. Set .*{passphrases.OLD_PASSPHRASE}"):
+        read("--from", changed, *EARLIER)
+    monkeypatch.setattr(passphrases, "has_terminal", lambda: True)
+    monkeypatch.setattr(passphrases, "read_secret", {asked: "mistyped"}.get)
+    with pytest.raises(InvalidArgument, match=f"not the {asked}"):
+        read("--from", changed, *EARLIER)
+    monkeypatch.setattr(passphrases, "read_secret", {asked: other}.get)
+    assert read("--from", changed, *EARLIER).origin.source.credentials.passphrase == "current"
+
+
+@pytest.mark.release
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_old_passphrase_is_enough_while_it_opens_the_repository(changed, capsys, is_revoked):
+    """The newest file may have the passphrase of an intruder, or of a mistake."""
+    repository = changed / "apps" / ("a" * 12)
+    subprocess.run(
+        [tool("restic"), "init", "--quiet", "--no-cache", "--repo", repository],
+        env={"RESTIC_PASSWORD": "current" if is_revoked else "secret"},
+        check=True,
+        capture_output=True,
+    )
+    (repository / "keys" / ("0" * 64)).write_text("damaged")
+    if is_revoked:
+        with pytest.raises(InvalidArgument, match="current passphrase"):
+            read("--from", changed, *EARLIER)
+    else:
+        assert (
+            read("--from", changed, *EARLIER).origin.source.credentials.passphrase == "secret"
+        )
+        assert "does not open the newest backup" in capsys.readouterr().err

@@ -3,14 +3,18 @@
 import pytest
 
 from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.client.api import UnknownRoute
 from shoal.cli.cluster import recovery
 from shoal.common.clock import monotonic
-from shoal.model.api import shoal_routes
+from shoal.model.api import git_routes, shoal_routes
+from shoal.model.api.git_sources import SourceStatus
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressHost, IngressStatus, RouteStatus
+from shoal.model.ingress.floating_ip import FloatingIPStatus
 from shoal.model.recreation import (
     LaterApps,
+    LaterDefinition,
     LostDataRestore,
     Origin,
     RecreatedService,
@@ -26,7 +30,9 @@ class Manager:
 
     url = "m1"
 
-    def __init__(self, *, crashes=False):
+    def __init__(self, *, crashes=False, refusal=None, floating_ip=""):
+        self._refusal, self._floating_ip = refusal, floating_ip
+        self.requests = []
         self._crashes = crashes
         self.is_started = self.has_taken_over = False
 
@@ -35,12 +41,21 @@ class Manager:
             self.is_started |= "shop" not in body.except_apps
         self.has_taken_over |= path == shoal_routes.TAKE_OVER.path()
 
-    async def call(self, *_, body):
+    async def call(self, _method, _path, kind, *, body):
+        self.requests.append((kind, body.app))
+        if kind is LaterDefinition:
+            if self._refusal is not None and body.app == "shop":
+                raise self._refusal
+            return LaterDefinition(defined_at=START)
         return LostDataRestore(restore=await self.get(body.app, RestoreStatus))
 
     async def get(self, path, kind):
         if path == shoal_routes.TOKEN_LIST.path():
             return []
+        if path == git_routes.SOURCE_LIST.path():
+            return [SourceStatus(app="blog", url="")]
+        if kind is FloatingIPStatus:
+            return FloatingIPStatus(address=self._floating_ip, is_paused=True)
         if kind is RestoreStatus:
             state = RestoreState.DONE if self.is_started else RestoreState.RUNNING
             return RestoreStatus(
@@ -89,11 +104,30 @@ def test_recovery_names_the_dns_records_and_asks_to_take_over(answer, monkeypatc
     assert manager.has_taken_over == (answer == "y") == ("cluster take-over" not in said)
 
 
-def test_recovery_names_the_apps_with_later_backups(capsys):
-    recover(Manager(), takes_over=True)
-    output = capsys.readouterr().out
-    assert "App blog was first deployed after this backup" in output
-    assert "App shop was changed after this backup" in output
+def test_later_definitions_come_before_any_data_and_are_named(capsys):
+    recover(manager := Manager(), takes_over=True)
+    assert manager.requests == [
+        *((LaterDefinition, "shop"), (LaterDefinition, "blog"), (LostDataRestore, "shop"))
+    ]
+    assert "App blog has its newer definition of" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("refusal", [FailedPrecondition("damaged"), UnknownRoute("no route")])
+def test_app_without_its_newer_definition_is_not_started_and_fails_the_command(refusal, capsys):
+    with pytest.raises(FailedPrecondition, match="not all apps run"):
+        recover(manager := Manager(refusal=refusal), takes_over=True)
+    assert (LostDataRestore, "shop") not in manager.requests
+    assert not manager.is_started
+    assert not manager.has_taken_over
+    assert "App shop was deployed or changed after this backup" in capsys.readouterr().out
+
+
+def test_advice_keeps_the_dns_of_a_floating_ip_and_names_webhooks(capsys):
+    recover(Manager(floating_ip="192.0.2.50"), takes_over=True)
+    said = capsys.readouterr().out
+    assert "192.0.2.50 returns with the take-over, so visitors need no DNS change" in said
+    assert "- Point the DNS" not in said
+    assert "If you use one for blog, give the git server the URL" in said
 
 
 def test_crash_loop_fails_the_command_and_prevents_the_take_over():

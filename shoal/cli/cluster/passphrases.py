@@ -1,0 +1,135 @@
+"""Finds the two passphrases that a recovery needs if the schedule's has changed.
+
+A cluster backup keeps the passphrase that it was written with. The repositories of images and
+volumes have only the current one, and that is the one which the new cluster stores.
+"""
+
+import argparse
+import os
+import posixpath
+import signal
+import sys
+from collections.abc import Awaitable, Callable
+from contextlib import aclosing
+
+from shoal.cli.backup import files
+from shoal.cli.backup.places import backups_among
+from shoal.cli.confirmation import has_terminal
+from shoal.cli.secret_input import read_secret
+from shoal.common.backup.encryption import opens_file
+from shoal.common.backup.file_names import PREFIX, parse_name
+from shoal.common.backup.restic_keys import opens_repository
+from shoal.common.backup.storage import Storage, open_storage
+from shoal.common.clock import SystemClock
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition, InvalidArgument
+
+OLD_PASSPHRASE = "SHOAL_BACKUP_OLD_PASSPHRASE"  # noqa: S105 - the name of a variable
+_VOLUMES_TRIED = 3
+_BOTH = (
+    f"Set {files.PASSPHRASE} to the current passphrase and {OLD_PASSPHRASE} to the earlier one,"
+    " or run this on a terminal. No host was changed."
+)
+
+
+async def choose_passphrases(arguments: argparse.Namespace) -> tuple[str, str]:
+    """Return the passphrase of the chosen file, and the current one. Ask for a missing one."""
+    old = os.environ.get(OLD_PASSPHRASE, "").rstrip("\r\n")
+    given = [files.checked_passphrase(one) for one in (arguments.passphrase, old) if one]
+    place, name = posixpath.split(arguments.file)
+    async with open_storage(*files.access_to(place, arguments), SystemClock()) as storage:
+        backups = _Backups(storage, name, arguments.file)
+        newest = await backups.newest()
+        if newest == name and len(given) == 1:
+            return given[0], given[0]
+        if (of_file := await _first(given, backups.opens_chosen)) is None:
+            if newest == name or await _first(given, backups.is_current) is None:
+                raise InvalidArgument(f"wrong passphrase for {arguments.file}")
+            why = f"{arguments.file} was written with an earlier passphrase"
+            of_file = await _ask(why, "earlier passphrase", backups.opens_chosen)
+        if newest == name:  # a copy of one file says nothing about the place on the hosts
+            is_alone = not await backups.repositories()
+            if is_alone and of_file != given[0]:
+                return of_file, given[0]
+        others_first = sorted(dict.fromkeys((*given, of_file)), key=of_file.__eq__)
+        if (current := await _first(others_first, backups.is_current)) is None:
+            why = (
+                f"this passphrase opens {arguments.file}, but was replaced since. The images,"
+                " the volumes and the new cluster's backups need the current passphrase"
+            )
+            current = await _ask(why, "current passphrase", backups.is_current)
+        elif current == of_file and not await backups.opens(newest, current):
+            warning = (
+                f"warning: this passphrase does not open the newest backup, {newest}. If it was"
+                " replaced, run `shoal backup schedule --update-passphrase` after the take-over"
+            )
+            print(printable(warning), file=sys.stderr)
+        return of_file, current
+
+
+class _Backups:
+    """The backups at a place that belong to the cluster of the chosen file."""
+
+    def __init__(self, storage: Storage, name: str, location: str) -> None:
+        self._storage = storage
+        self._name = name
+        self._location = location
+        self._cluster = parsed[0] if (parsed := parse_name(name)) else ""
+
+    async def newest(self) -> str:
+        """Return the name of the newest file; the chosen one, if it was taken by hand."""
+        try:
+            names = await self._storage.names(PREFIX) if self._cluster else []
+        except FailedPrecondition:  # a key for one file may not be allowed to list
+            return self._name
+        own = [b for b in backups_among("", names) if b.cluster == self._cluster]
+        return max(own).location if own else self._name
+
+    async def repositories(self) -> list[str]:
+        """Return the cluster's repository of apps; without one, the first few of volumes."""
+        try:
+            if self._cluster in await self._storage.folders("apps/"):
+                return [f"apps/{self._cluster}"]
+            volumes = sorted(await self._storage.folders("volumes/"))
+        except FailedPrecondition:  # as above
+            return []
+        return [f"volumes/{name}" for name in volumes[:_VOLUMES_TRIED]]
+
+    async def opens(self, name: str, passphrase: str) -> bool:
+        async with aclosing(self._storage.read(name)) as content:
+            return await opens_file(content, passphrase)
+
+    async def opens_chosen(self, passphrase: str) -> bool:
+        async with aclosing(self._storage.read(self._name)) as content:
+            return await opens_file(content, passphrase, self._location)
+
+    async def is_current(self, passphrase: str) -> bool:
+        """The newest file may be damaged, or have a passphrase that nobody has confirmed."""
+        if await self.opens(await self.newest(), passphrase):
+            return True
+        for folder in await self.repositories():
+            if await opens_repository(self._storage, folder, passphrase):
+                return True
+        return False
+
+
+async def _first(passphrases: list[str], fits: Callable[[str], Awaitable[bool]]) -> str | None:
+    for passphrase in passphrases:
+        if await fits(passphrase):
+            return passphrase
+    return None
+
+
+async def _ask(why: str, what: str, fits: Callable[[str], Awaitable[bool]]) -> str:
+    if not has_terminal():
+        raise InvalidArgument(f"{why}. {_BOTH}")
+    print(printable(f"Another passphrase is needed: {why}."), file=sys.stderr)
+    # The event loop's handler would leave the prompt waiting after Ctrl-C.
+    handler = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        answer = files.checked_passphrase(read_secret(what))
+    finally:
+        signal.signal(signal.SIGINT, handler)
+    if not await fits(answer):
+        raise InvalidArgument(f"that is not the {what}. No host was changed.")
+    return answer

@@ -1,0 +1,87 @@
+"""All that `shoal` can list, in a form that must be the same before and after a total loss.
+
+Every field is compared unless it is named here, so a new field or listing is covered at once.
+`tests/architecture/test_recovered_listings.py` finds the listings that these tables lack.
+"""
+
+import json
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+APP = "APP"
+
+
+@dataclass(frozen=True)
+class Listing:
+    """A command's arguments, where `APP` repeats it for each app.
+
+    `ignored` names the JSON fields that a recovery rightly changes, at any depth.
+    """
+
+    arguments: tuple[str, ...] = ("--json",)
+    ignored: str = ""
+
+
+_OF_APP = ("--app", APP, "--json")
+COMPARED = {
+    "app ls": Listing(),
+    "ps": Listing((APP, "--json")),
+    "history": Listing((APP, "--json")),
+    "app backups": Listing((APP, "--json")),
+    "env ls": Listing(_OF_APP),
+    "secret ls": Listing(_OF_APP),
+    "domain ls": Listing(_OF_APP),
+    "git ls": Listing(),
+    "volume ls": Listing(),
+    "backup status": Listing(),
+    "ingress status": Listing(),
+    "ingress ca": Listing(()),
+    "dns ls": Listing(),
+    "access ls": Listing(),
+    "access ca": Listing(()),
+    "access oidc": Listing(()),
+    "token ls": Listing(),
+    "alerts ls": Listing(),
+    "cluster log-driver": Listing(()),
+    "node reboot": Listing(("--status",)),
+}
+NOT_COMPARED = {
+    "alerts list": "another name of `alerts ls`",
+    "dns list": "another name of `dns ls`",
+    "status": "it sums up the other listings; the test requires that it has no problem",
+    "cluster status": "it describes the nodes, which are new",
+    "node ls": "the nodes are new",
+    "node label": "labels belong to nodes; test_cluster_from_backup.py covers their return",
+    "upgrade status": "it lists the nodes' versions",
+    "audit": "the recovery adds entries, and the nodes' own logs are lost with them",
+    "doctor": "it checks one host",
+    "cluster ls": "it lists what the laptop has saved",
+    "sandbox ls": "it lists this machine's sandboxes",
+    "sandbox up": "it creates a sandbox",
+    "token create": "it creates a token",
+    "dashboard": "it creates a sign-in link",
+}
+
+
+def read_listings(shoal: Callable[..., str], apps: Iterable[str]) -> dict[str, Any]:
+    """Return each command's comparable output. `shoal` runs one, and returns what it prints."""
+    found = {}
+    for command, listing in COMPARED.items():
+        for app in apps if APP in listing.arguments else ("",):
+            words = *command.split(), *(app if w == APP else w for w in listing.arguments)
+            output = shoal(*words)
+            is_json = "--json" in words and output[:1] in "[{"
+            found[" ".join(words)] = (
+                _without(json.loads(output), listing.ignored.split()) if is_json else output
+            )
+    return found
+
+
+def _without(value: Any, ignored: list[str]) -> Any:
+    """Lists are sorted, because some are in the order of nodes or IDs."""
+    if isinstance(value, dict):
+        return {k: _without(v, ignored) for k, v in value.items() if k not in ignored}
+    if isinstance(value, list):
+        return sorted((_without(item, ignored) for item in value), key=json.dumps)
+    return value
