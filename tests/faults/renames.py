@@ -16,13 +16,14 @@ from tests.faults.releases import SETTLE_SECONDS
 
 STORE = "store"
 _PATH = f"/shoal/v1/apps/{STORE}"
-_WRITER = """left=-1; trap left=8 TERM
+_WRITER = """left=-1; trap left=16 TERM
 while [ $left != 0 ]; do echo $HOSTNAME >>/data/log; sleep 0.5; left=$((left - 1)); done"""
 
 
 def _project(name: str, setting: int) -> dict[str, Any]:
     service = {
         "image": "demo/web:1",
+        "pull_policy": "never",
         "command": ["sh", "-c", _WRITER],
         "environment": {"SETTING": str(setting)},
         "stop_grace_period": "30s",
@@ -66,12 +67,12 @@ class Renames:
         while not stop.is_set():
             name = next(self._names)
             send("deploy", self._next(name))
-            stop.wait(chance.uniform(0.5, 2))
+            stop.wait(chance.uniform(0.3, 1))
             if chance.random() < 0.3:
                 send("rollback", {})
             else:
                 send("deploy", self._next(name))
-            stop.wait(chance.uniform(6, 12))
+            stop.wait(chance.uniform(10, 15))
 
     def violations(self) -> list[str]:
         """Wait until a task runs, and check what was written since the last call."""
