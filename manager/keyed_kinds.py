@@ -38,6 +38,7 @@ from shoal.model.apps.placement import AppPlacement
 from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
+from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
@@ -180,6 +181,7 @@ KINDS = (
     Kind(ExposedPorts, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(TaskMoves, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(NamespaceOwners, Owner.TASK, Lifetime.CUSTOM),
+    Kind(UnhealthyMember, Owner.TASK, Lifetime.CUSTOM),  # <app>/<task>
     Kind(NetworkDemand, Owner.NETWORK, Lifetime.CUSTOM),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeHolder, Owner.NODE, Lifetime.OWNER),

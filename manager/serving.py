@@ -6,7 +6,7 @@ from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
 from shoal.model.objects import Node, Service, Task
 from shoal.model.sidecars import is_sidecar
-from shoal.model.states import NodeState, TaskState, UpdateState
+from shoal.model.states import UNHEALTHY, NodeState, TaskState, UpdateState
 
 _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 AT_ONCE = "replacing all tasks at once"
@@ -38,7 +38,17 @@ def _awaits_sidecars(view: View, task: Task) -> bool:
 
 def is_wanted_and_running(task: Task) -> bool:
     """Whether the task is running (healthy, if checked) and neither stops nor stands by."""
-    return task.status.state is TaskState.RUNNING and task.wanted and not stands_by(task)
+    return is_up(task) and task.wanted and not stands_by(task)
+
+
+def is_up(task: Task) -> bool:
+    """Whether the task is running, and healthy if it has a health check."""
+    return task.status.state is TaskState.RUNNING and not is_unhealthy(task)
+
+
+def is_unhealthy(task: Task) -> bool:
+    """Whether the task is unhealthy but keeps running, as the member of a cluster does."""
+    return task.status.err == UNHEALTHY and not task.ended
 
 
 def stands_by(task: Task) -> bool:
@@ -79,8 +89,8 @@ def holds_routed_requests(view: View, service: Service) -> bool:
 
 
 def is_wanted_and_starting(task: Task) -> bool:
-    """Whether the task's container is started, not ready yet, and not stopping."""
-    return task.status.state is TaskState.STARTING and task.wanted
+    """Whether the task's container is started, not ready or unhealthy, and not stopping."""
+    return (task.status.state is TaskState.STARTING or is_unhealthy(task)) and task.wanted
 
 
 def is_deployed_app(view: View, app: str) -> bool:

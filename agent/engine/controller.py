@@ -5,7 +5,9 @@ agent adopts a running container. Every call is idempotent. `EngineControllers` 
 controller for each task of the worker.
 """
 
+import asyncio
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 
 from agent.disk.secrets_and_configs import CONFIG_FILE, ProvidedFile, SecretsAndConfigs
@@ -28,7 +30,19 @@ from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavaila
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
 from shoal.model.run_options import PUBLISH
-from shoal.model.states import ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME, EXIT_CODE_LOST
+from shoal.model.states import (
+    CHECK_FAILED,
+    ENDED_BY_SHUTDOWN,
+    ENDED_FOR_VOLUME,
+    EXIT_CODE_LOST,
+    STOPPED_UNHEALTHY,
+    UNHEALTHY,
+)
+
+_SPARED_SECONDS = 0.5
+"""How often an unhealthy task looks whether it is still spared. A later look could act on the
+decision of a leader that is gone by then.
+"""
 
 
 class Credentials:
@@ -161,9 +175,8 @@ class EngineController:
                 report_delay(ports.reason)
                 await ports.pause()
                 continue
-            _report_delays(container)
             await self._check_first_health(container)
-            await self._owners.next_change(container)
+            await self._next_change(container)
         self._check_exit(container)
 
     async def _start_container(self, container: Container) -> None:
@@ -211,10 +224,9 @@ class EngineController:
         while _is_running(container):
             if container.state.running and container.state.started_at != started_at:
                 return False
-            _report_delays(container)
             await self._check_owners(container)
             await self._check_health(container)
-            await self._owners.next_change(container)
+            await self._next_change(container)
         container.task_over = True
         await self._secrets_and_configs.remove(self._task.id)
         self._check_exit(container)
@@ -223,20 +235,32 @@ class EngineController:
     async def _check_first_health(self, container: Container) -> None:
         """Fail an unhealthy starting task once its allowed start time has passed."""
         health, started_at = container.health, container.state.started_at
-        if health is None or health.status != "unhealthy" or not health.log or not started_at:
-            return
-        seconds = (health.log[-1].end - started_at).total_seconds()
-        if seconds >= self._slow_starts.allowed_seconds(self._task):
-            self._slow_starts.failed(self._task, seconds)
-            await self._check_health(container)
+        if health is not None and health.log and started_at and _is_unhealthy(container):
+            seconds = (health.log[-1].end - started_at).total_seconds()
+            if seconds >= self._slow_starts.allowed_seconds(self._task):
+                if not self._latest_task().is_spared:
+                    self._slow_starts.failed(self._task, seconds)
+                await self._check_health(container)
+                return
+        report_delay(_delays(container))
 
     async def _check_health(self, container: Container) -> None:
-        """Stop the container and fail the task if it is unhealthy."""
-        health = container.health
-        if health is None or health.status != "unhealthy" or container.restarting_by_user:
-            return
-        await self._stop_failed(container)
-        raise RuntimeFailure("dockerexec: unhealthy container")
+        """Stop the container and fail the task if it is unhealthy, or report it if spared."""
+        health, is_spared = container.health, self._latest_task().is_spared
+        if _is_unhealthy(container):
+            if not is_spared:
+                await self._stop_failed(container)
+                raise RuntimeFailure(STOPPED_UNHEALTHY)
+            report_delay(UNHEALTHY)
+        elif health is None or not is_spared:
+            report_delay(_delays(container))
+        elif health.log:  # after a restart, the last report holds until the first check
+            report_delay(CHECK_FAILED if health.log[-1].exit_code else _delays(container))
+
+    async def _next_change(self, container: Container) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_SPARED_SECONDS if _is_unhealthy(container) else None):
+                await self._owners.next_change(container)
 
     async def _post_start(self, container: Container) -> None:
         """Run the post-start hooks; stop the container and fail the task on an error."""
@@ -367,8 +391,15 @@ def mount_of_file(file: ProvidedFile) -> MountPoint:
     )
 
 
-def _report_delays(container: Container) -> None:
-    report_delay("; ".join(filter(None, container.delays.values())))
+def _delays(container: Container) -> str:
+    return "; ".join(filter(None, container.delays.values()))
+
+
+def _is_unhealthy(container: Container) -> bool:
+    health = container.health
+    return (
+        health is not None and health.status == "unhealthy" and not container.restarting_by_user
+    )
 
 
 def _is_running(container: Container) -> bool:

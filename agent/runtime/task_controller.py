@@ -75,7 +75,8 @@ class Controller(Protocol):
         """Return True when the container exits with code 0; else raise `RuntimeFailure`.
 
         Returns False if a user has restarted the container: the task continues, with a new
-        `state`. An unhealthy container is stopped and reported as a failure.
+        `state`. An unhealthy container is stopped and reported as a failure, unless its task
+        is spared.
         """
         ...
 

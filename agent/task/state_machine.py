@@ -7,7 +7,8 @@ connects them. Invariant: no returned status is lower than the given one.
     accepted -> preparing -> ready -> starting -> running -> complete
                  PREPARE             START         WAIT
 
-A failure before STARTING results in REJECTED, a later one in FAILED; STOP results in SHUTDOWN.
+A failure before STARTING results in REJECTED, a later one in FAILED; STOP results in SHUTDOWN,
+or in FAILED if the task was unhealthy.
 A retryable failure leaves the state unchanged, and the status says why the task waits.
 """
 
@@ -21,7 +22,14 @@ from msgspec.structs import replace
 from agent.runtime.task_controller import ContainerState
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
-from shoal.model.states import WILL_RETRY, TaskState, is_terminal
+from shoal.model.states import (
+    CHECK_FAILED,
+    STOPPED_UNHEALTHY,
+    UNHEALTHY,
+    WILL_RETRY,
+    TaskState,
+    is_terminal,
+)
 
 
 class Step(StrEnum):
@@ -136,10 +144,14 @@ def with_progress(status: TaskStatus, progress: str, now: datetime) -> TaskStatu
 
 def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
     """Return the status with the reason for a delay, unless it has a retry error."""
-    if status.state > TaskState.RUNNING or status.message.startswith(WILL_RETRY):
+    if status.state > TaskState.RUNNING or reason == status.err:
         return status
-    if reason == status.err:
-        return status
+    if status.message.startswith(WILL_RETRY):
+        if reason != UNHEALTHY:
+            return status
+        status = replace(status, message=status.state.api_name)  # the retry has succeeded
+    if (status.err, reason) == (UNHEALTHY, CHECK_FAILED):
+        return status  # a restart resets the count of failures, but only a success heals
     if status.state is TaskState.RUNNING:  # keep the timestamp: it is the start time
         return replace(status, err=reason)
     return replace(status, timestamp=now, err=reason)
@@ -160,6 +172,8 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
         return _with_retry(updated, outcome, now)
     if state is None or updated.state >= state:
         return updated
+    if step is Step.STOP and updated.err == UNHEALTHY:
+        return replace(updated, state=TaskState.FAILED, timestamp=now, err=STOPPED_UNHEALTHY)
     if outcome.error:
         return replace(updated, state=state, timestamp=now, err=outcome.error)
     return replace(updated, state=state, timestamp=now, message=effect.done, err="")

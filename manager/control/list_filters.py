@@ -10,7 +10,7 @@ import msgspec
 
 from manager.control.lookup import find_node, find_service, visible_payloads
 from manager.replicas import effective_replicas
-from manager.serving import is_on_down_node, shown_desired_state
+from manager.serving import is_on_down_node, is_up, shown_desired_state
 from manager.view import View, is_stopped
 from shoal.common.engine_http.query import Filters
 from shoal.model.defaults import Mode, endpoint_of, job_size, mode_of
@@ -66,7 +66,7 @@ def count_tasks(view: View, service: Service) -> TaskCounts:
             continue
         wanted = task.wanted and not is_on_down_node(view, task)
         desired += wanted and not (run is not None and task.ended)
-        running += wanted and task.status.state is TaskState.RUNNING
+        running += wanted and is_up(task)
         completed += task.status.state is TaskState.COMPLETE
     mode = mode_of(service.spec)
     if is_stopped(view, service):

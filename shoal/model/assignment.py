@@ -66,6 +66,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
         routed_ports: only until the task runs; earlier managers send none.
         is_last: the task is stopping, and is its service's last one to receive requests.
         namespace_owners: for a sidecar, the tasks whose namespaces it joins, by service name.
+        is_spared: it keeps running when it is unhealthy, and its status says so.
     """
 
     id: TaskID
@@ -90,6 +91,7 @@ class AssignedTask(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     routed_ports: RoutedPorts | None = None
     is_last: bool = False
     namespace_owners: Mapping[str, str] = field(default_factory=dict)
+    is_spared: bool = False
 
 
 class Payload(msgspec.Struct, frozen=True, kw_only=True, gc=False):

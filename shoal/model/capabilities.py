@@ -44,6 +44,7 @@ class Capability(Enum):
     ROLLING_REBOOT = "0.4", "a rolling reboot"
     VERSION_FILES = "0.4", "Compose files that are stored only with their version"
     IMAGE_FIRST = "0.5", "an update that fetches its image before it stops a task"
+    MEMBER_HEALTH = "0.5", "keeping an unhealthy member of a cluster"
     REBOOT_CHECK = "0.5", "a reboot that waits for apt"
 
     def __init__(self, since: str, wording: str) -> None:

@@ -38,6 +38,13 @@ ENDED_BY_SHUTDOWN = "ended when its host was shut down"
 ENDED_FOR_VOLUME = "ended so that the volume could be unmounted"
 EXIT_CODE_LOST = "the exit code was lost"
 
+UNHEALTHY = "unhealthy container"
+"""The error of an unhealthy task that keeps running, as the member of a cluster does."""
+CHECK_FAILED = "its last health check has failed"
+"""The error of such a task while it is still healthy, because its check has retries left."""
+STOPPED_UNHEALTHY = f"dockerexec: {UNHEALTHY}"
+"""Swarm's error of a task that has failed because it was unhealthy."""
+
 WILL_RETRY = "will be tried again: "
 """Begins the status message of a task whose agent repeats a failed step."""
 

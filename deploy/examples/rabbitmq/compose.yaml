@@ -17,7 +17,7 @@ x-node: &node
     test: rabbitmq-diagnostics -q check_running
     interval: 30s
     timeout: 30s
-    retries: 10  # a busy node answers late, and would be replaced
+    retries: 10  # a busy node answers late
     start_period: 5m
     start_interval: 15s  # each check starts an Erlang VM
 

@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.plan.dry_run import Simulation
-from manager.apps.specs.drain_risks import drain_risks
+from manager.apps.specs.drain_risks import dispensable_members, drain_risks
 from manager.monitoring.problems.quorum import quorum_of
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.serving import gets_requests
@@ -31,12 +31,14 @@ def drain_forecast(today: Tables, node: Node, now: datetime, ids: IdSource) -> H
     notice = "Containers that belong to no service keep running."
     notices = (notice, "It stays a manager.") if node.manager else (notice,)
     services = _services(today, simulation.view, drained)
+    waiting = {task.service_spec.name for task in simulation.view.pending_tasks()}
+    members = waiting.intersection(dispensable_members(today, node))
     return HostForecast(
         services=services,
         loses_quorum=False,
         notices=notices,
         risks=drain_risks(today, node),
-        staying=_staying(simulation, node),
+        staying=tuple(sorted(members.union(_staying(simulation, node)))),
     )
 
 

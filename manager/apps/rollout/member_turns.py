@@ -6,19 +6,21 @@ The turn is derived from the phases and the tasks, so a new leader needs no reco
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 
-from manager.apps.plan.planner import Action
+from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
 from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import Trouble
 from manager.member_groups import groups_of_specs
-from manager.serving import is_on_down_node
+from manager.serving import is_on_down_node, is_unhealthy
 from manager.view import View
 from manager.volume_writers import has_started
 from shoal.common.clock import Clock
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.defaults import image_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import TaskID
+from shoal.model.objects import Task
 from shoal.model.rollouts import Phase
 from shoal.model.spec.service import ServiceSpec
 
@@ -56,6 +58,8 @@ class MemberTurns:
         self._majority = len(self._names) // 2 + 1
         self._presences = Presences(view)
         self._states: dict[str, Presence] = {}
+        self._were_up: set[str] = set()
+        self._ailing: list[str] = []
         self._goes_together = False
         self._blocked_since: datetime | None = None
         self.down: list[str] = []
@@ -69,7 +73,11 @@ class MemberTurns:
         self._states = dict.fromkeys(self._names, Presence.DOWN) | {
             service.spec.name: self._presences.of(service, now) for service in found if service
         }
-        self.down = [name for name, state in self._states.items() if state is Presence.DOWN]
+        absent = [name for name, state in self._states.items() if state is Presence.DOWN]
+        self._were_up |= self._states.keys() - absent
+        # Another member's turn may have cost them their quorum, so they still take turns.
+        self._ailing = [n for n in absent if n in self._were_up and self._is_unhealthy(n)]
+        self.down = [name for name in absent if name not in self._ailing]
         running = self._states.keys() - self.down
         for name, service in self._steps.items():
             service.running_peers = running if name in self.down else set()
@@ -90,6 +98,11 @@ class MemberTurns:
         steps = self._steps
         return [n for n in self._names if n in steps and steps[n].phase in _UNDER_WAY]
 
+    def _is_unhealthy(self, name: str) -> bool:
+        service = self._view.service_named(name)
+        tasks = self._view.tasks_of_service(service.id) if service is not None else ()
+        return any(task.wanted and is_unhealthy(task) for task in tasks)
+
     def _is_changed(self, name: str) -> bool:
         return name in self._steps and self._steps[name].step.action is not Action.KEEP
 
@@ -108,7 +121,7 @@ class MemberTurns:
         others = [name for name in self._names if name != step.spec.name]
         if busy := [name for name in self._under_way() if name in others]:
             self._wait(service, busy, "be ready")
-        elif needed := self._needed():
+        elif needed := self._needed(step.spec.name):
             self._wait(service, needed, "come back")
             self.is_waiting = True
             self._give_up_in_time(service, needed)
@@ -119,8 +132,10 @@ class MemberTurns:
             return True
         return False
 
-    def _needed(self) -> list[str]:
-        """Return the members that are down, and without which no other one may stop."""
+    def _needed(self, stopping: str) -> list[str]:
+        """Return the absent members without which this one may not stop."""
+        if ailing := [name for name in self._ailing if name != stopping]:
+            return ailing
         if len(self._names) - len(self.down) == self._majority:
             return self.down
         updated = (name for name in self.down if self._is_changed(name))
@@ -156,7 +171,7 @@ class MemberTurns:
                 " back and try again. To accept an outage instead, first run"
                 f" `{self._stop_command()}`"
             )
-        elif task and has_started(task) and has_same_tasks(task.service_spec, failed.step.spec):
+        elif task and has_started(task) and _has_new_image(task, failed.step):
             service.notices.append(
                 "members are updated one at a time. If the new version cannot run beside the"
                 f" old one, run `{self._stop_command()}` and try again: the cluster is down"
@@ -169,6 +184,13 @@ class MemberTurns:
 
     def _listed(self, names: Sequence[str]) -> str:
         return first_names([self._keys[name] for name in names], _NAMED)
+
+
+def _has_new_image(task: Task, step: ServiceStep) -> bool:
+    """Whether a task runs a step's new version of the program, not just new settings."""
+    if step.before is None or not has_same_tasks(task.service_spec, step.spec):
+        return False
+    return image_of(step.before.spec) != image_of(step.spec)
 
 
 def member_turns(

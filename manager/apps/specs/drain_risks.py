@@ -5,27 +5,29 @@ from shlex import quote
 
 from manager.apps.specs.service_risks import adopted_paths
 from manager.member_groups import group_of
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import leave_command, pinned_node, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
-from manager.orchestration.scheduler.volume_advice import has_running_peer, is_lost
-from manager.orchestration.scheduler.volume_claims import meets_constraints
+from manager.orchestration.scheduler.volume_advice import (
+    has_running_peer,
+    is_lost,
+    nodes_without_member,
+)
 from manager.orchestration.scheduler.volume_groups import move_command, moving_together
 from manager.orchestration.scheduler.volume_holds import users_of
 from manager.orchestration.scheduler.volume_hosts import current_spec
 from manager.replication.status import why_no_failover
-from manager.serving import is_on_down_node
+from manager.serving import gets_requests
 from manager.view import View
 from shoal.model.api.volume_backups import app_command
+from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.risks import RiskKind, RiskyChange
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import Mode, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import TaskState
 from shoal.model.volumes.data_mounts import data_mounts
 from shoal.model.volumes.local_volumes import volumes_of_task
 from shoal.model.volumes.locations import VolumeClaim
@@ -48,6 +50,24 @@ def drain_risks(view: View, node: Node) -> tuple[RiskyChange, ...]:
         for text in _effects(view, service, task, node)
     }
     return tuple(sorted(risks, key=lambda risk: risk.message))
+
+
+def dispensable_members(view: View, node: Node) -> Iterator[str]:
+    """Yield the members with a volume on the node whose clusters keep a majority without it."""
+    for claim in view.all_keyed(VolumeClaim):
+        if claim.node_id != node.id or replicated(view, (claim.volume,)):
+            continue
+        service = view.service_named(claim.service)
+        group = group_of(view, service.spec) if service is not None else None
+        if group is not None and len(_healthy_elsewhere(view, group, node)) >= group.majority:
+            yield claim.service
+
+
+def _healthy_elsewhere(view: View, group: MemberGroup, node: Node) -> set[str]:
+    tasks = live_tasks(view, group.services)
+    return {
+        t.service_spec.name for t in tasks if t.node_id != node.id and gets_requests(view, t)
+    }
 
 
 def _of_lost_node(view: View, node: Node) -> Iterator[RiskyChange]:
@@ -86,12 +106,8 @@ def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) 
         return _how_to_move(view, volumes, node, "NODE")
     tasks = live_tasks(view, group.services)
     here = {task.service_spec.name for task in tasks if task.node_id == node.id}
-    running = {
-        task.service_spec.name
-        for task in tasks
-        if task.status.state is TaskState.RUNNING and not is_on_down_node(view, task)
-    }
-    left, members = len(running - here), filter(None, map(view.service_named, group.services))
+    running = _healthy_elsewhere(view, group, node)
+    left, members = len(running), filter(None, map(view.service_named, group.services))
     if left >= group.majority:
         text = "The other members keep their majority, and it rejoins after"
         text += f" `shoal node activate {quote(node.name)}`"
@@ -100,15 +116,7 @@ def _advice(view: View, service: Service, volumes: tuple[str, ...], node: Node) 
         text += " which is no majority"
         away = [short_name(m.spec) for m in members if m.spec.name not in running | here]
         text += f": first bring back {' and '.join(away)}" if away else ""
-    taken = {task.node_id for task in tasks} | {
-        claim.node_id for name in group.services for claim in view.all_keyed(VolumeClaim, name)
-    }
-    free = [
-        other.name
-        for other in view.nodes()
-        if other.id not in taken and accepts_new_tasks(other)
-        if meets_constraints(service.spec, other)
-    ]
+    free = nodes_without_member(view, service.spec)
     return f"{text}. {_how_to_move(view, volumes, node, min(free))}" if free else text
 
 

@@ -15,6 +15,7 @@ from manager.apps.specs.service_watch import CRASHES
 from manager.orchestration.orchestrator.slots import creation_order, ended_by_itself
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
+from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.ids import TaskID
@@ -61,11 +62,15 @@ def _is_proven(service: Service, tasks: Readiness, now: datetime | None) -> bool
 
 
 def last_crashed_spec(view: View, service: Service) -> ServiceSpec | None:
-    """Return the spec of the service's newest task that has ended by itself.
+    """Return the spec of the service's newest task that has ended by itself or is unhealthy.
 
     After an automatic rollback that is the spec which failed, even if the restored one crashes.
     """
-    ended = [task for task in view.tasks_of_service(service.id) if ended_by_itself(task)]
+    ended = [
+        task
+        for task in view.tasks_of_service(service.id)
+        if ended_by_itself(task) or is_unhealthy(task)
+    ]
     if was_rolled_back(service):
         ended = [t for t in ended if t.spec_version != service.spec_version] or ended
     task = max(ended, key=creation_order, default=None)

@@ -1,7 +1,7 @@
 """Classifies a service's tasks by their progress towards its current spec. Pure.
 
 A task with a health check is RUNNING only once it is healthy, and is stopped if it becomes
-unhealthy.
+unhealthy. The member of a cluster may keep running, and then counts as not running yet.
 """
 
 import re
@@ -19,11 +19,12 @@ from manager.orchestration.orchestrator.slots import (
     why_it_must_leave,
 )
 from manager.replicas import effective_replicas
+from manager.serving import is_up
 from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
 from shoal.model.defaults import Mode, is_job, job_size, mode_of
 from shoal.model.objects import Service, Task
-from shoal.model.states import TaskState, UpdateState
+from shoal.model.states import UNHEALTHY, TaskState, UpdateState
 
 PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 IN_PROGRESS = (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
@@ -122,7 +123,7 @@ def _add_slot(view: View, found: Readiness, tasks: list[Task]) -> None:
         task for task in tasks if ended_by_itself(task) and task not in retried
     )
     for task in living[-1:]:
-        runs = task.status.state is TaskState.RUNNING and why_it_must_leave(view, task) is None
+        runs = is_up(task) and why_it_must_leave(view, task) is None
         (found.running if runs and not is_job(task.service_spec) else found.coming).append(task)
 
 
@@ -136,7 +137,7 @@ def trouble_of(task: Task) -> str:
     """Describe why a task has exited or is not running yet."""
     if task.status.state is TaskState.COMPLETE:
         return 'exited with status 0, but must keep running unless it has restart: "no"'
-    if task.status.err.endswith("unhealthy container"):
+    if task.status.err.endswith(UNHEALTHY):
         return "its health check fails"
     if unknown := re.match(r"there is no (shoal\.run\.[\w-]+):", task.status.err):
         return f"Shoal on its node is too old for {unknown[1]}: upgrade it"

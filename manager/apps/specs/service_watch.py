@@ -31,6 +31,7 @@ from manager.orchestration.replication.nodes import copy_on, is_down
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
+from manager.serving import is_unhealthy
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.view import View
 from manager.volume_writers import awaits_grace_period
@@ -164,6 +165,7 @@ class ServiceWatch:
             and task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
             and not is_blamed_on_node(view, task)
         ]
+        ended += filter(is_unhealthy, view.tasks_of_service(service.id))
         suspects = ended or list(self._crashed.values()) or self.tasks.coming
         if not suspects:
             return Trouble("its update was stopped")

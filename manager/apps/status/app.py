@@ -20,7 +20,7 @@ from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, unreachable
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.replicas import is_asleep
-from manager.serving import is_down
+from manager.serving import is_down, is_unhealthy
 from manager.view import (
     View,
     awaits_take_over,
@@ -132,7 +132,9 @@ def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str
     if tasks.lacks_nodes:
         return "waiting", NO_NODE
     if tasks.blocked is not None:
-        return "waiting", trouble_of(tasks.blocked)
+        return "failing" if is_unhealthy(tasks.blocked) else "waiting", trouble_of(
+            tasks.blocked
+        )
     if tasks.crashed:
         return "failing", trouble_of(max(tasks.crashed, key=creation_order))
     return "starting", ""

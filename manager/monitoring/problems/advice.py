@@ -12,6 +12,7 @@ from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.problems import Action, Input, ProblemKind, Request
 from shoal.model.api.services import successor_name
@@ -53,6 +54,9 @@ def _follows_update(service: Service, task: Task | None) -> bool:
     status = service.update_status
     if service.previous_spec is None or status is None:
         return False
+    if task is not None and is_unhealthy(task):  # else the cause is likely its cluster
+        has_failed_update = service.update is not None and task.id in service.update.failed
+        return has_failed_update and status.state is UpdateState.PAUSED
     if status.state is UpdateState.COMPLETED and task is not None:
         return (task.created_at - status.started_at).total_seconds() < _RECENT_SECONDS
     return status.state in (UpdateState.UPDATING, UpdateState.PAUSED)
@@ -118,6 +122,8 @@ def _against_failure(
         yield action
     elif cause.kind is ProblemKind.WRONG_SECRET:
         yield make.edit("Add the secret", "--secret-add SECRET")
+    elif task is not None and is_unhealthy(task):
+        pass  # an edit would restart the member, which may be sound
     elif cause.kind is ProblemKind.UNHEALTHY:
         yield make.edit("Edit the health check", "--health-cmd COMMAND")
     elif cause.kind is ProblemKind.OUT_OF_MEMORY and task and (limit := memory_limit(task)):

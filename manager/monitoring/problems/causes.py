@@ -20,7 +20,7 @@ from shoal.model.objects import Task
 from shoal.model.resources import reservations_of
 from shoal.model.service_images import image_names
 from shoal.model.sidecars import WAITS_FOR_OWNER
-from shoal.model.states import TaskState
+from shoal.model.states import CHECK_FAILED, UNHEALTHY, TaskState
 from shoal.model.volumes.shares import WAITS_FOR_SHARE
 
 _NO_SPACE = re.compile(r"no space left|disk quota exceeded|disk .{0,200}is full", re.IGNORECASE)
@@ -61,7 +61,7 @@ class Cause(Struct, frozen=True):
 def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     """Return why a task fails (`failures` times in a row), or None if it is only slow."""
     error = task.status.err
-    if error.endswith("unhealthy container") or (output.is_failing and not task.ended):
+    if error.endswith((UNHEALTHY, CHECK_FAILED)) or (output.is_failing and not task.ended):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
         return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
     may_be_starting = closed_port_of(error) in (ClosedPort.NOT_LISTENING, ClosedPort.OTHER_PORT)

@@ -17,10 +17,10 @@ from manager.apps.specs.readiness import (
     update_state,
 )
 from manager.orchestration.orchestrator.slots import by_slot, creation_order, ended_by_itself
-from manager.serving import gets_requests, is_wanted_and_running
+from manager.serving import gets_requests, is_unhealthy, is_wanted_and_running
 from manager.view import View
 from shoal.model.objects import Service, Task
-from shoal.model.states import TaskState, UpdateState
+from shoal.model.states import UNHEALTHY, TaskState, UpdateState
 
 SETTLING = timedelta(seconds=2)
 """Tasks may wait this long without it being a problem, e.g. for a predecessor's port."""
@@ -93,7 +93,11 @@ class Standing(Struct, frozen=True, kw_only=True):
 def standing_of(view: View, service: Service) -> Standing:
     """Compute a service's standing from all of its tasks."""
     everyone, tasks = view.tasks_of_service(service.id), readiness_of(view, service)
-    coming = [task for task in tasks.coming if task.status.state < TaskState.RUNNING]
+    coming = [
+        task
+        for task in tasks.coming
+        if task.status.state < TaskState.RUNNING or is_unhealthy(task)
+    ]
     blocked = (
         task
         for task in coming
@@ -177,4 +181,4 @@ def _last_in_a_row(slot: Sequence[Task], crashed: Container[str]) -> list[Task]:
 
 def _has_run(task: Task) -> bool:
     error = task.status.err
-    return not error or error.startswith("task:") or error.endswith("unhealthy container")
+    return not error or error.startswith("task:") or error.endswith(UNHEALTHY)

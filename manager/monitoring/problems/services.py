@@ -14,6 +14,8 @@ from manager.monitoring.problems.slow_starts import SLOW, is_early, slowness
 from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.orchestrator.unhealthy_members import record_of, why_kept
+from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.apps.lifecycle import is_temporary
@@ -84,6 +86,8 @@ class Trouble(Struct, frozen=True):
             return f"Job {self.name} does not complete"
         if self.cause.kind is ProblemKind.ROLLED_BACK:
             return f"The update of {self.name} was rolled back"
+        if self.task is not None and is_unhealthy(self.task):
+            return f"Member {self.name} is unhealthy"
         if not self.serving:
             return f"{self.name} is down"
         if (
@@ -148,6 +152,10 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
     )
     actions = advice(view, [trouble.standing for trouble in troubles], cause, task)
     reason = f"{cause.reason} {_outlook(first)}".strip()
+    since = min(trouble.since for trouble in troubles)
+    if task is not None and is_unhealthy(task):
+        reason = f"{reason} {_outlook_of_member(view, task)}"
+        since = record.created_at if (record := record_of(view, task)) else facts.now
     recovery = recovery_of(view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now)
     if recovery.services:
         reason = sentences("Its node is down or was removed", *recovery.sentences)
@@ -159,13 +167,22 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
         severity=worst(*(trouble.severity for trouble in troubles)),
         title=f"{effect}: {cause.summary}",
         reason=reason,
-        since=min(trouble.since for trouble in troubles),
+        since=since,
         services=names,
         hosts=tuple(dict.fromkeys(node.name for node in nodes if node)),
         task_id=task.id if task else "",
         exit_code=exit_code_of(task) if task else None,
         logs=facts.outputs.get(task.id, _NO_OUTPUT).logs if task else (),
         actions=actions,
+    )
+
+
+def _outlook_of_member(view: View, task: Task) -> str:
+    why = why_kept(view, task)
+    return sentences(
+        f"It keeps running, because {why}" if why else "",
+        "" if why else "It will be replaced if the other members stay healthy",
+        "Until it is healthy, only the services of its app reach it",
     )
 
 

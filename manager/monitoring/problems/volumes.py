@@ -41,6 +41,8 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     advice = hosts.advice(task, required)
     if advice.move:
         yield Action(label=f"Move volume {listed(required)} with its data", command=advice.move)
+    if advice.rejoin:
+        return  # the problem offers to activate the node
     if advice.binds:
         label = f"If the app only reads {advice.binds}, add :ro in the Compose file and deploy"
         yield Action(label=label, command="shoal deploy")

@@ -6,7 +6,7 @@ from manager.orchestration.control_loop import (
     sidecar_rules,
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
-from manager.serving import IMAGE_FIRST
+from manager.serving import IMAGE_FIRST, is_unhealthy
 from manager.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
@@ -71,7 +71,7 @@ def node_changed(event: Event) -> bool:
 
 
 def task_changed(event: Event) -> bool:
-    """Whether a task was added, removed, stopped, marked to move, started running or ended."""
+    """Whether a task was added, removed, stopped or marked to move, runs, ails or has ended."""
     before, after = event.before, event.after
     if not isinstance(before, Task) or not isinstance(after, Task):
         return isinstance(event.object, Task)
@@ -80,6 +80,7 @@ def task_changed(event: Event) -> bool:
         before.desired_state is not after.desired_state
         or before.ended is not after.ended
         or (before.status.state is runs) is not (after.status.state is runs)
+        or is_unhealthy(before) is not is_unhealthy(after)
         or before.spec_version != after.spec_version
         or before.moves != after.moves
     )

@@ -21,6 +21,7 @@ from manager.orchestration.allocator import (
 from manager.orchestration.control_loop import (
     cleanup_rules,
     lifecycle_rules,
+    member_rules,
     network_rules,
     rebalance_rules,
     replication_rules,
@@ -58,6 +59,7 @@ from manager.orchestration.orchestrator import (
     standby,
     stopped_services,
     task_reaper,
+    unhealthy_members,
 )
 from manager.orchestration.replication import creation, restored, roles, upkeep, user_requests
 from manager.orchestration.scheduler import (
@@ -204,6 +206,7 @@ TABLE: tuple[Row, ...] = (
         restart.decide,
         UPDATE_MESSAGE,
     ),
+    Row("unhealthy members", member_rules.health, member_rules.apps, unhealthy_members.decide),
     Row("networks", network_rules.changed_networks, network_rules.network_ids, networks.decide),
     Row(
         "ports",

@@ -12,14 +12,14 @@ from manager.orchestration.orchestrator.clock_skew import last_change_of
 from manager.orchestration.orchestrator.fallback import has_working_spec
 from manager.orchestration.orchestrator.slots import OutdatedTasks, by_slot, is_finished
 from manager.orchestration.orchestrator.update_rules import rolls_back, rule_of
-from manager.serving import is_deployed_app, is_on_down_node
+from manager.serving import is_deployed_app, is_on_down_node, is_up
 from manager.view import View, is_stopped
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service, Task, UpdateStatus
-from shoal.model.states import FailureAction, TaskState, UpdateState
+from shoal.model.states import FailureAction, UpdateState
 
 BY_FAILURE = "due to failure or early termination of task"
 """In the message of every pause that no user has requested."""
@@ -63,7 +63,7 @@ def awaited_tasks(view: View, service: Service) -> list[Task]:
     if is_tolerant or not is_restoring(view, service):
         return []
     tasks = _restored_tasks(view, service)
-    return [t for t in tasks if t.wanted and t.status.state is not TaskState.RUNNING]
+    return [t for t in tasks if t.wanted and not is_up(t)]
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -73,7 +73,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if service is None or (pause := _pause(view, service)) is None:
         return NOTHING
     tasks = _restored_tasks(view, service)
-    if is_stopped(view, service) or any(t.status.state is not TaskState.RUNNING for t in tasks):
+    if is_stopped(view, service) or not all(map(is_up, tasks)):
         return NOTHING
     monitor = rule_of(service).monitor
     changes = (last_change_of(task, now) for task in tasks)

@@ -13,7 +13,7 @@ from manager.orchestration.orchestrator.slots import (
     ended_by_itself,
     slot_key_of,
 )
-from manager.serving import awaits_successor
+from manager.serving import awaits_successor, is_unhealthy
 from manager.start_failures import is_blamed_on_node
 from manager.view import View
 from manager.volume_writers import awaits_grace_period
@@ -99,6 +99,9 @@ class SlotMonitor:
             if settled is None:
                 return self._now, True
             return settled, self._exit_time(task, settled) < settled + self._rule.monitor
+        if task.wanted and is_unhealthy(task):
+            is_monitored = settled is None or self._now < settled + self._rule.monitor
+            return settled or self._now, is_monitored
         if settled is None and task.wanted:
             if task.status.state is TaskState.RUNNING:
                 return self._now, False

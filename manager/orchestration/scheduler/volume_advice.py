@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from manager.member_groups import group_of
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
-from manager.orchestration.scheduler.volume_claims import can_abandon
+from manager.orchestration.scheduler.volume_claims import can_abandon, meets_constraints
 from manager.serving import is_on_down_node
 from manager.view import View
 from manager.volume_writers import has_started
@@ -20,9 +20,9 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import ABANDON_VOLUMES, abandoned_hosts
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeState
+from shoal.model.states import Availability, NodeState
 from shoal.model.volumes.local_volumes import is_named_by_node, volume_mounts
-from shoal.model.volumes.locations import OutdatedCopy
+from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim
 
 _SEPARATOR = re.compile(r"[\s,]")
 
@@ -54,6 +54,8 @@ class VolumeAdvice(NamedTuple):
         binds: the project's paths that need no volume with `:ro`; empty if that does not help.
         is_member: the node is lost, and other members of the service's cluster run on. Nothing
             is restored then: a member that forgets its votes and writes can damage the cluster.
+        rejoin: ends the drain that such a member waits for. It needs no empty volume then, and
+            `move` is empty unless a node has no member.
     """
 
     move: str
@@ -63,9 +65,12 @@ class VolumeAdvice(NamedTuple):
     binds: str = ""
     is_member: bool = False
     kept: KeptCopy | None = None
+    rejoin: str = ""
 
     def sentence(self) -> str:
         ways = [f"to move the data: {self.move}"] if self.move else []
+        if self.rejoin:
+            return "; ".join((f"it rejoins the other members after: {self.rejoin}", *ways))
         if self.binds:
             ways.append(
                 f"if the app only reads {self.binds}, add :ro in the Compose file and run shoal"
@@ -130,10 +135,14 @@ def volume_advice(
     flags = (*rule_out, "--label-add", f"{ABANDON_VOLUMES}={label}")
     source = min(leaving, key=lambda node: is_lost(view.node(node)))
     volumes = [v for v, at in required.items() if source in at and not is_named_by_node(v)]
-    is_readable = _answers(view.node(source))
-    is_member = not is_readable and has_running_peer(view, spec)
+    is_readable, has_peer = _answers(home := view.node(source)), has_running_peer(view, spec)
+    is_member = not is_readable and has_peer
+    is_drained = home is not None and home.spec.availability == Availability.DRAIN
+    rejoins = is_readable and has_peer and is_drained
+    can_move = bool(nodes_without_member(view, spec)) if rejoins else is_readable
     return VolumeAdvice(
-        move=_move(volumes, hosts[source]) if is_readable else "",
+        rejoin=f"shoal node activate {quote(hosts[source])}" if rejoins else "",
+        move=_move(volumes, hosts[source]) if can_move else "",
         restore="" if is_readable or is_member else _restore(volumes),
         abandon=join(("docker", "service", "update", *flags, spec.name)),
         abandoned=", ".join(names),
@@ -165,6 +174,23 @@ def has_running_peer(view: View, spec: ServiceSpec) -> bool:
         for peer in filter(None, map(view.service_named, peers))
         for task in view.tasks_of_service(peer.id)
     )
+
+
+def nodes_without_member(view: View, spec: ServiceSpec) -> list[str]:
+    """Name the nodes that could take a member, and have no task or volume of its group."""
+    names = group.services if (group := group_of(view, spec)) else ()
+    taken = {
+        task.node_id
+        for service in filter(None, map(view.service_named, names))
+        for task in view.tasks_of_service(service.id)
+        if task.wanted and not task.ended
+    } | {claim.node_id for name in names for claim in view.all_keyed(VolumeClaim, name)}
+    return [
+        node.name
+        for node in view.nodes()
+        if node.id not in taken and _answers(node) and meets_constraints(spec, node)
+        if node.spec.availability == Availability.ACTIVE
+    ]
 
 
 def _sent_binds(spec: ServiceSpec, volumes: Collection[str]) -> str:

@@ -86,7 +86,7 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
         if forecast.staying:
             rest = (
                 f", except those of {', '.join(forecast.staying)}, which are stopped and wait"
-                " for their data. `shoal status` has the commands to move it"
+                " for their data. `shoal status` has the commands to run them again"
             )
         print(printable(f"Drained {node.name}: its tasks run on other nodes{rest}."))
     return 0

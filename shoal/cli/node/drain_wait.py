@@ -93,8 +93,8 @@ class DrainWait:
 
     Args:
         unplaced: the services for which the forecast has found no other node.
-        staying: the services that wait only for their anonymous volumes. They need only stop:
-            before version 0.5 they moved, so scripts expect success.
+        staying: the services that need only stop: members that their clusters can spare, and
+            those that wait only for anonymous volumes, which moved before version 0.5.
     """
 
     def __init__(

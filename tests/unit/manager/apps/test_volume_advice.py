@@ -6,9 +6,12 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
+from manager.api.live.drain_forecast import drain_forecast
 from manager.apps.specs.drain_risks import drain_risks
 from manager.backup.volume_moves import new_hold
+from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
+from shoal.common.random_values import SeededIds
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Create, Update
 from shoal.model.replication.records import Phase, ReplicatedVolume
@@ -25,6 +28,7 @@ from tests.unit.manager.apps.placed_apps import (
     service,
     set_availability,
     volume,
+    waiting,
 )
 from tests.unit.manager.apps.test_members import KV, checked
 
@@ -83,6 +87,26 @@ async def test_drain_warning_keeps_the_members_of_a_cluster_apart(shop: AppClust
     await set_availability(shop, second, "active")
     await shop.deploy(checked(2), remove_orphans=True)
     assert warnings(shop, first)["shop_kv1"].endswith(f"move shop_kv1 --to {third}")
+
+
+@simulated
+async def test_drained_member_may_wait_while_the_others_have_a_majority(shop: AppCluster):
+    def staying(host):
+        now = shop.manager.clock.now()
+        return drain_forecast(shop.memory, node_named(shop, host), now, SeededIds(1)).staying
+
+    await shop.deploy(checked())
+    first, second, _ = (min(hosts(shop, name)) for name in KV)
+    assert staying(first) == ("shop_kv1",)
+    await set_availability(shop, first, "drain")
+    assert (staying(first), staying(second)) == (("shop_kv1",), ())
+    assert waiting(shop, "kv1").endswith(f"other members after: shoal node activate {first}")
+    assert not list(volume_actions(shop.memory, *shop.memory.pending_tasks()))
+    await set_availability(shop, first, "active")
+    await shop.deploy(checked(2), remove_orphans=True)
+    assert staying(first) == ()
+    await set_availability(shop, first, "drain")
+    assert waiting(shop, "kv1").endswith(f"volume move shop_kv1 --node {first} --to NODE")
 
 
 async def deploy_replicated(shop: AppCluster, seconds: float | None):

@@ -1,0 +1,50 @@
+"""The members of an app that 0.4.0 deployed are spared after an upgrade, without a restart."""
+
+import os
+
+from tests.e2e.cluster import Cluster, build_images, container_of, eventually
+from tests.e2e.examples.example import MARKS, PATIENCE, Example
+from tests.e2e.test_unhealthy_members import PORTS, write_project
+from tests.upgrade.versions import TODAY
+
+pytestmark = MARKS
+
+
+def test_members_are_spared_between_an_upgrade_and_a_downgrade(fourth, tmp_path):
+    build_images()
+    cluster = Cluster(f"u{os.getpid() % 100000}")
+    cluster.shoal = (str(fourth.shoal),)
+    pair = Example(cluster, tmp_path / "pair")
+    pair.folder.mkdir()
+
+    def switch(version):
+        cluster.sandbox("stop", "m1")
+        cluster.shoal = (str(version.shoal),)
+        cluster.sandbox("start", "m1")
+        eventually(lambda: cluster.node_state("m1", "m1"), "Ready".__eq__, PATIENCE)
+
+    def await_replicas(wanted):
+        ask = ("service", "ls", "--format={{.Replicas}}")
+        eventually(lambda: cluster.docker("m1", *ask).split(), ([wanted] * 2).__eq__, PATIENCE)
+
+    try:
+        cluster.up(1, 0)
+        cluster.load("busybox-latest")
+        write_project(pair, "test ! -e /tmp/sick")
+        pair.shoal("deploy")
+        before = cluster.containers()
+        switch(TODAY)
+        assert "No changes" in pair.shoal("deploy")
+        for name in PORTS:
+            member = container_of(cluster, "m1", f"pair_{name}")
+            cluster.docker("m1", "exec", member, "touch", "/tmp/sick")
+        await_replicas("0/1")
+        switch(TODAY)
+        await_replicas("0/1")
+        assert cluster.containers() == before
+        switch(fourth)
+        eventually(cluster.containers, lambda now: len(now.keys() - before) == 2, PATIENCE)
+        await_replicas("1/1")
+    finally:
+        cluster.shoal = (str(TODAY.shoal),)
+        cluster.sandbox("down")
