@@ -156,7 +156,11 @@ def import_mariadb(cluster: Cluster, host: str) -> None:
 def import_galera(cluster: Cluster, host: str) -> None:
     """Give a host a `MARIADB` that also has Galera, and what its state transfers need."""
     changes = ("ENV MARIADB_VERSION=10.11", "VOLUME /var/lib/mysql", 'CMD ["mariadbd"]')
-    root, scripts = debian_archive(_GALERA_PACKAGES), {"healthcheck.sh": _GALERA_HEALTH_CHECK}
+    scripts = {
+        "healthcheck.sh": _GALERA_HEALTH_CHECK,
+        "docker-entrypoint.sh": '#!/bin/sh\nexec entrypoint "$@"\n',
+    }
+    root = debian_archive(_GALERA_PACKAGES)
     import_image(cluster, host, MARIADB, root, _MARIADB, changes, scripts)
 
 

@@ -120,7 +120,7 @@ class ClusteredScenario:
     def drain(self, node: str) -> None:
         """Drain a node. Its members wait for it, and the others go on."""
         with self.writing(self._other_than(node)) as writer:
-            self.example.shoal("node", "drain", "--yes", node)
+            self.example.shoal("node", "drain", "--yes", "--wait", node)
             eventually(
                 lambda: self.example.cluster.docker(node, "ps", "--format", "{{.Names}}"),
                 lambda names: f"{self.example.name}_" not in names,

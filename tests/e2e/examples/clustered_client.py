@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -u
-"""A client of etcd, Redis Sentinel and RabbitMQ, which runs in a container of the app.
+"""A client of etcd, Redis Sentinel, RabbitMQ and Galera, which runs in a container of the app.
 
 client PROGRAM write PREFIX MEMBER...   prints each acknowledged value, until its input ends
 client PROGRAM read MEMBER              prints the values that a member has
@@ -85,6 +85,26 @@ class RabbitMQ:
         return values
 
 
+class Galera:
+    def __init__(self, member):
+        import pymysql
+
+        timeouts = dict.fromkeys(("connect_timeout", "read_timeout", "write_timeout"), TIMEOUT)
+        login = {"user": "app", "password": os.environ["PASSWORD"], "database": "app"}
+        self.cursor = pymysql.connect(
+            host=member, autocommit=True, **login, **timeouts
+        ).cursor()
+
+    def write(self, value):
+        if not self.cursor.execute("SHOW TABLES"):
+            self.cursor.execute("CREATE TABLE entries (value VARCHAR(99) PRIMARY KEY)")
+        self.cursor.execute("INSERT INTO entries VALUES (%s)", (value,))
+
+    def read(self):
+        self.cursor.execute("SELECT value FROM entries")
+        return [value for (value,) in self.cursor]
+
+
 def write(connect, prefix, *members):
     """Write five values a second. After an error, go on with the next member."""
     turns, client = itertools.cycle(members), None
@@ -106,5 +126,5 @@ def read(connect, member):
 
 if __name__ == "__main__":
     program, action, *arguments = sys.argv[1:]
-    clients = {"etcd": Etcd, "redis": Redis, "rabbitmq": RabbitMQ}
+    clients = {"etcd": Etcd, "redis": Redis, "rabbitmq": RabbitMQ, "galera": Galera}
     {"write": write, "read": read}[action](clients[program], *arguments)

@@ -66,7 +66,7 @@ RABBITMQ = OfficialImage(
 
 CLIENTS = OfficialImage(
     name="clients:1",
-    root=partial(debian_archive, "python3-redis,python3-pika,busybox-static"),
+    root=partial(debian_archive, "python3-redis,python3-pika,python3-pymysql,busybox-static"),
     changes=("STOPSIGNAL SIGKILL", 'CMD ["sleep", "inf"]'),
     files={
         "/usr/local/bin/client": Path(__file__).with_name("clustered_client.py").read_text()
