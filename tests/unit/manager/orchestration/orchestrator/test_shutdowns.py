@@ -145,7 +145,7 @@ def test_anonymous_volume_waits_ten_minutes(nodes: Nodes, is_back: bool) -> None
     identity, names = AnonymousVolumes.id_for(service), {"/data": "v1"}
     nodes.put(AnonymousVolumes(id=identity, node_id=NodeID("n1"), hostname="n1", names=names))
     nodes.power_off()
-    assert nodes.places_after(9)[0].startswith("waits for volume v1 on host-n1")
+    assert nodes.places_after(9)[0].startswith("waits for volume v1 (/data) on host-n1")
     if is_back:
         nodes.set_node("n1")
         report(nodes, "n1", "b2")
