@@ -99,6 +99,7 @@ class Bench:
         self.process = Process()
         self.restarts = RestartCounts()
         self.execs = None  # the task has no hooks
+        self.volumes = None  # and no mounts
         self.registry = Registry(random.Random(1))
         self.lifecycle = Lifecycle(
             cast("Runtime", self.process),
