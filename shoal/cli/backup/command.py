@@ -75,7 +75,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--keep",
         type=int,
         metavar="N",
-        help=f"backups of the cluster to keep (default: as before, or {DEFAULT_KEEP})",
+        help="backups of the cluster to keep; older ones are deleted (default: as before, or"
+        f" {DEFAULT_KEEP})",
     )
     volume_schedule.add_arguments(schedule)
     schedule_change.add_arguments(schedule)

@@ -106,6 +106,12 @@ async def write_file(
             await asyncio.to_thread(_write_output, chunk)
         return
     directory, name = _split(arguments.file)
+    if (
+        directory
+        and not s3.is_url(directory)
+        and not await asyncio.to_thread(os.path.lexists, directory)
+    ):
+        print(f"Creating the directory {directory}, which does not exist.", file=sys.stderr)
     async with open_storage(
         *access_to(directory, arguments), SystemClock(), expected_bytes
     ) as storage:
