@@ -9,7 +9,7 @@ from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.view import View
-from shoal.model.apps.project_binds import Content, PathKind, content_digest, is_data_image
+from shoal.model.apps.project_binds import Content, PathKind, is_data_image
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
 from shoal.model.apps.warnings import warning_notices
@@ -163,10 +163,9 @@ def _untracked_risk(root: Root, volume: str) -> str:
         # Nodes keep the files of a data image in this case.
         if not has_untracked or root.images == root.current or is_data_image(earlier):
             return ""
-        if (tracked := root.tracked) and tracked.files:
-            is_file = root.wanted_volume is not None and root.wanted_volume.is_file
-            if is_file or tracked.digest == content_digest(earlier):  # Git now tracks them all
-                return ""
+        is_file = root.wanted_volume is not None and root.wanted_volume.is_file
+        if is_file and root.tracked and root.tracked.files:  # Git now tracks it
+            return ""
         return (
             f"an earlier deploy copied untracked files of {root.path} to volume {volume}, and"
             " this folder has none. The app has not written there, so files that the folder"

@@ -199,7 +199,7 @@ def recovery_of(view: View, services: Iterable[str], now: datetime) -> Recovery:
     specs = [service.spec for service in found if not has_running_peer(view, service.spec)]
     names, apps = {spec.name for spec in specs}, {app_of(spec.labels) for spec in specs}
     covered: set[str] = set()
-    offers = []
+    offers: list[tuple[str, Action | None]] = []
     for app in sorted(apps - {""}):
         lost = {
             volume: last.at

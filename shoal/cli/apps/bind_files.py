@@ -35,6 +35,7 @@ from shoal.model.apps.project_binds import (
     BindRoot,
     Content,
     LocalBind,
+    PathKind,
     UploadedFiles,
     image_name,
 )
@@ -69,6 +70,12 @@ class _Part(Struct, kw_only=True):
     @property
     def needs_upload(self) -> bool:
         return self.content.digest not in self.scan.root.known
+
+    @property
+    def may_have_been_untracked(self) -> bool:
+        """Whether the cluster may have this file from before `git add`, with another digest."""
+        root, is_file = self.scan.root, self.scan.kind is PathKind.FILE
+        return is_file and bool(root.volume and self.ownership.clone) and not root.is_written
 
     def archive(self) -> Archive:
         return Archive(self.scan.source, self.entries, self.ownership)
@@ -147,10 +154,11 @@ class BindFiles:
         parts = list(self._parts_of(scan))
         try:
             for part in parts:
-                archive = part.archive()
-                async for _ in self._chunks(part, archive, is_upload=False):
-                    pass
-                part.content = replace(part.content, digest=archive.digest)
+                part.content = await self._hashed(part)
+                if part.needs_upload and part.may_have_been_untracked:
+                    untracked = replace(part, ownership=replace(part.ownership, clone=None))
+                    if (content := await self._hashed(untracked)).digest in scan.root.known:
+                        part.content = content
         except FailedPrecondition:
             await asyncio.to_thread(_refuse_data_in_use, scan, FolderUsers())  # a likely cause
             raise
@@ -162,6 +170,12 @@ class BindFiles:
             await asyncio.to_thread(_refuse_data_in_use, scan, self._users)
         if parts:
             self._show_total(scan, "Unchanged" if is_known else "Read")
+
+    async def _hashed(self, part: _Part) -> Content:
+        archive = part.archive()
+        async for _ in self._chunks(part, archive, is_upload=False):
+            pass
+        return replace(part.content, digest=archive.digest)
 
     def _parts_of(self, scan: Scan) -> Iterator[_Part]:
         folder = self._project.directory.stat()

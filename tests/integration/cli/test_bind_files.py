@@ -395,6 +395,28 @@ def test_build_context_with_settings_is_not_called_code(tmp_path: Path) -> None:
     assert not list(code_notices(project, ["web"]))
 
 
+async def test_file_keeps_its_known_digest_when_git_begins_to_track_it(tmp_path: Path) -> None:
+    known: list[str] = []
+
+    class Manager:
+        async def call(self, *_: object, **__: object) -> list[BindRoot]:
+            return [BindRoot(path="./Caddyfile", volume="file", known=tuple(known))]
+
+    text = "services: {web: {image: a, volumes: ['./Caddyfile:/Caddyfile']}}"
+    await asyncio.to_thread(commit_files, tmp_path, {"compose.yaml": text})
+    project = await asyncio.to_thread(project_of, tmp_path, {"Caddyfile": "sites"})
+
+    async def read() -> Any:
+        files = BindFiles(Manager(), project, PlainDisplay())
+        return (await files.read(DeployRequest(document=project.document)))["./Caddyfile"]
+
+    known.append((await read()).untracked.digest)
+    await asyncio.to_thread(git, tmp_path, "add", "Caddyfile")
+    assert (await read()).tracked.digest in known
+    await asyncio.to_thread(write_files, tmp_path, {"Caddyfile": "other"})
+    assert (await read()).tracked.digest not in known
+
+
 async def test_older_manager_takes_only_binds_that_become_configs(tmp_path: Path) -> None:
     text = "services: {web: {image: a, volumes: ['./conf:/conf%s']}}"
     path = tmp_path / "s"
