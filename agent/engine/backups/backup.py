@@ -1,6 +1,7 @@
 """Backs up one volume of this node: as a database's dump, or its files or their snapshot."""
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from functools import partial
@@ -24,8 +25,14 @@ from agent.engine.volume_replacement import (
     staging_directory,
 )
 from agent.volumes.backups import other_files, snapshots
-from agent.volumes.backups.databases.detection import DATABASES, DataDirectory, data_directories
+from agent.volumes.backups.databases.detection import (
+    DATABASES,
+    DataDirectory,
+    data_directories,
+    own_entries,
+)
 from agent.volumes.backups.databases.own_files import OWN_FILES
+from agent.volumes.backups.databases.postgres import STANDBY_FILES
 from agent.volumes.backups.snapshots import Summary
 from agent.volumes.backups.sqlite_copies import copy_databases
 from shoal.common.backup.restic import Restic
@@ -33,9 +40,17 @@ from shoal.common.linux.background_work import DIE_FIRST
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.volume_jobs import BackedUp, BackupJob
-from shoal.model.volumes.snapshot_content import OTHER_FILES, PART, DumpFormat, SnapshotContent
+from shoal.model.volumes.snapshot_content import (
+    AFTER_DUMP,
+    OTHER_FILES,
+    PART,
+    DumpFormat,
+    SnapshotContent,
+)
 
 _SERVER_WAIT_SECONDS = 120
+_FILE_CLOCK_LAG_NS = 50_000_000
+"""The kernel stamps files with a coarse clock."""
 
 
 class VolumeBackup:
@@ -66,8 +81,8 @@ class VolumeBackup:
             content=content,
             size=saved.total_bytes_processed,
             added=saved.data_added,
-            warnings=(*self._doubts, *self._warnings),
-            doubts=tuple(self._doubts),
+            warnings=(*dict.fromkeys(self._doubts), *self._warnings),
+            doubts=tuple(dict.fromkeys(self._doubts)),
         )
 
     async def _save(self) -> tuple[SnapshotContent, Summary]:
@@ -93,36 +108,49 @@ class VolumeBackup:
     async def _save_with_dump(
         self, dump: Dump, users: Sequence[VolumeUser], labels: Mapping[str, str]
     ) -> tuple[SnapshotContent, Summary]:
-        """Save the other files first: a dump's snapshot then means that all is there."""
+        """Save the other files first: a dump's snapshot then means that all is there.
+
+        If they change meanwhile they are saved again, because the dump may name new ones.
+        """
         user = next(user for user in users if user.id == dump.container)
         content = SnapshotContent(
             format=dump.format, dumped_by=dump.source.service, labels=labels, image=user.image
         )
-        if (others := await self._save_other_files(dump, users)) is None:
+        if (own := OWN_FILES.get(dump.format)) is None:  # a user's command stands for all files
             return content, await self._save_dump(dump, content)
-        names = OWN_FILES[dump.format].written_from.values()
-        content = replace(
-            content,
-            other_files=others.snapshot_id,
-            directory=dump.path,
-            variables={name: user.env.get(name, "") for name in names},
-        )
+        owned, _ = await asyncio.to_thread(own_entries, self._files, dump.path, own)
+        content = replace(content, is_standby=not STANDBY_FILES.isdisjoint(owned))
+        began = time.time_ns() - _FILE_CLOCK_LAG_NS
+        parts = [await self._save_other_files(dump, users, {})]
+        if parts[0] is not None:
+            names = own.written_from.values()
+            content = replace(
+                content,
+                other_files=parts[0].snapshot_id,
+                directory=dump.path,
+                variables={name: user.env.get(name, "") for name in names},
+            )
         saved = await self._save_dump(dump, content)
+        have_changed = partial(other_files.have_changed, self._files, dump.path, own, began)
+        if content.other_files and await asyncio.to_thread(have_changed):
+            parts.append(
+                await self._save_other_files(dump, users, {AFTER_DUMP: saved.snapshot_id})
+            )
+        others = [part for part in parts if part is not None]
+        size = others[-1].total_bytes_processed if others else 0
         return content, replace(
             saved,
-            total_bytes_processed=saved.total_bytes_processed + others.total_bytes_processed,
-            data_added=saved.data_added + others.data_added,
+            total_bytes_processed=saved.total_bytes_processed + size,
+            data_added=saved.data_added + sum(part.data_added for part in others),
         )
 
     async def _save_other_files(
-        self, dump: Dump, users: Sequence[VolumeUser]
+        self, dump: Dump, users: Sequence[VolumeUser], tags: Mapping[str, str]
     ) -> Summary | None:
-        if (own := OWN_FILES.get(dump.format)) is None:  # a user's command stands for all files
-            return None
-        find = partial(other_files.excluded, directory=dump.path, own=own)
+        find = partial(other_files.excluded, directory=dump.path, own=OWN_FILES[dump.format])
         if (excluded := await asyncio.to_thread(find, self._files)) is None:
             return None
-        tags = {PART: OTHER_FILES}
+        tags = {PART: OTHER_FILES, **tags}
         if not self._engine.volumes.is_replicated(self._volume.name):
             return await self._save_live_files(users, tags, excluded)
         async with files_to_read(self._engine, self._volume.name) as files:

@@ -94,16 +94,18 @@ class DumpLoading:
         The directory above `target` is used for files that are not yet in their place.
         """
         content = await snapshots.content_of(restic, snapshot)
+        content = await snapshots.with_latest_other_files(restic, snapshot, content)
         attempt = partial(self._attempt, volume, restic, snapshot, content, target)
+        notes = (_standby_warning(self._loader.service),) if content.is_standby else ()
         try:
-            return await attempt()
+            return (*await attempt(), *notes)
         except ScriptFailed as error:
             database = None if self._loader.settings.load else DATABASES.get(self._kind)
             if database is None or error.status != database.repairable_status:
                 raise
         self._is_started, self._is_repair, self._set_aside = False, True, []
         await uninterrupted(asyncio.to_thread(other_files.make_empty, target))
-        return await attempt()
+        return (*await attempt(), *notes)
 
     async def _attempt(
         self, volume: str, restic: Restic, snapshot: str, content: SnapshotContent, target: Path
@@ -228,6 +230,13 @@ class DumpLoading:
             f"service {self._loader.service} does not keep its data in the volume at"
             f" {self._loader.path}, so the dump was not restored"
         )
+
+
+def _standby_warning(service: str) -> str:
+    return (
+        f"{service} was a standby, and its restored database follows no primary: to copy the"
+        " primary again, give the service a volume with a new name"
+    )
 
 
 def _set_aside_warning(name: str) -> str:

@@ -31,6 +31,7 @@ from agent.images.store import ImageStore
 from agent.logs.query import LogQuery
 from agent.task_delays import mount_deadline
 from agent.volumes import archives
+from agent.volumes.backups.databases import wrappers
 from agent.volumes.backups.databases.database import Database, Launch
 from agent.volumes.backups.databases.detection import DATABASES
 from agent.volumes.records import Volume
@@ -38,7 +39,7 @@ from shoal.common.aio.dedicated_thread import Lookups
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.assignment import Assignments
-from shoal.model.container import ContainerCreate, HealthConfig
+from shoal.model.container import ContainerCreate, HealthConfig, Mount
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from shoal.model.formats.registry_auth import decode_auth
 from shoal.model.volume_jobs import DumpLoader
@@ -87,6 +88,7 @@ class TemporaryService:
         self._loader = replace(loader, task=with_own_sockets(loader.task, engine.run_directory))
         self._report = report
         self._id = new_hex_id()[:12]
+        self._volumes: list[Volume] = []
         self.database: Database | None = DATABASES.get(kind) if kind else None
 
     @asynccontextmanager
@@ -95,7 +97,7 @@ class TemporaryService:
 
         After an error, `files` is empty.
         """
-        staged = self._engine.volumes.ensure(claimed_by=self._id)
+        staged = self._new_volume()
         try:
             archives.exchange(Path(staged.mountpoint), files)
             container = await self._start(volume, staged)
@@ -114,13 +116,18 @@ class TemporaryService:
             await self._engine.lifecycle.stop(container, seconds)
             archives.exchange(Path(staged.mountpoint), files)
         finally:
-            await uninterrupted(self._clean_up(staged))
+            await uninterrupted(self._clean_up())
 
-    async def _clean_up(self, staged: Volume) -> None:
+    def _new_volume(self) -> Volume:
+        self._volumes.append(self._engine.volumes.ensure(claimed_by=self._id))
+        return self._volumes[-1]
+
+    async def _clean_up(self) -> None:
         self._engine.volumes.release(self._id)
         await remove_loader(self._engine, self._id)
-        with suppress(NotFound):  # it went with the container
-            await asyncio.to_thread(self._engine.volumes.remove, staged.name)
+        for volume in self._volumes:
+            with suppress(NotFound):  # it went with the container
+                await asyncio.to_thread(self._engine.volumes.remove, volume.name)
 
     async def _start(self, volume: str, staged: Volume) -> Container:
         self._report(f"starting a temporary {self._loader.service}")
@@ -162,8 +169,15 @@ class TemporaryService:
         if self.database is None:
             return request
         launch = self.database.for_loading(launch, new_hex_id())
+        mounts = request.host_config.mounts
+        if self.database.stand_alone:
+            launch, scripts = wrappers.wrapped(self.database, launch), self._new_volume()
+            wrappers.write_wrappers(self.database, Path(scripts.mountpoint))
+            mount = Mount(type="volume", source=scripts.name, target=wrappers.DIRECTORY)
+            mounts = (*mounts, replace(mount, read_only=True))
         return replace(
             with_env(request, launch.env),
+            host_config=replace(request.host_config, mounts=mounts),
             entrypoint=tuple(launch.command),
             cmd=None,
             healthcheck=HealthConfig(test=("NONE",)),

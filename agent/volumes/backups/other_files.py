@@ -3,6 +3,7 @@
 import os
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from agent.volumes.backups.databases.detection import matches, own_entries
@@ -25,6 +26,21 @@ def excluded(volume: Path, directory: str, own: OwnFiles) -> list[str] | None:
         literal_pattern(name) for name in sorted(owned) if not matches(name, own.names)
     )
     return [f"{prefix}/{pattern}" for pattern in patterns]
+
+
+def have_changed(volume: Path, directory: str, own: OwnFiles, since_ns: int) -> bool:
+    """Whether any of the other files was written or created since a time."""
+    data, owned = volume / directory, own_entries(volume, directory, own)[0]
+    for parent, directories, files, descriptor in os.fwalk(volume):
+        is_data = Path(parent) == data
+        directories[:] = [name for name in directories if not (is_data and name in owned)]
+        for name in (*directories, *files):
+            if Path(parent, name) == data or (is_data and matches(name, own.names)):
+                continue
+            with suppress(FileNotFoundError):
+                if os.lstat(name, dir_fd=descriptor).st_ctime_ns >= since_ns:
+                    return True
+    return False
 
 
 def take_out(volume: Path, directory: str, own: OwnFiles, inner: Path) -> None:

@@ -15,7 +15,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.backup.restic import Restic, ResticError, tag_arguments
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
-from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, SnapshotContent
+from shoal.model.volumes.snapshot_content import AFTER_DUMP, FILES_DIRECTORY, SnapshotContent
 
 _VIEW = Path(__file__).with_name("view_program.py")
 _SOME_UNREAD = 3
@@ -82,6 +82,17 @@ async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
             " backup"
         )
     return SnapshotContent.of(found[0].tags)
+
+
+async def with_latest_other_files(
+    restic: Restic, snapshot: str, content: SnapshotContent
+) -> SnapshotContent:
+    """Prefer the other files that were read after a dump to those that its tags name."""
+    for later in await restic.snapshots() if content.other_files else ():
+        dump = later.tags.get(AFTER_DUMP, "")
+        if dump and (dump.startswith(snapshot) or snapshot.startswith(dump)):
+            return msgspec.structs.replace(content, other_files=later.id)
+    return content
 
 
 async def restore_files(

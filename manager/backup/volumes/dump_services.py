@@ -17,6 +17,7 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
 from shoal.model.shoal_labels import LOAD_COMMAND
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.spec.task import ContainerSpec
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
 from shoal.model.volume_jobs import DumpLoader, DumpSource
@@ -64,6 +65,8 @@ def dump_loader(
             " loads it"
         )
     assigned, resolved = TaskAssignments().of(view, task, node, secrets, drained=False)
+    if content.format is DumpFormat.POSTGRES and _copies_a_primary(assigned.container, content):
+        assigned = replace(assigned, container=replace(assigned.container, command=(), args=()))
     return DumpLoader(
         task=assigned,
         service=short_name(task.service_spec),
@@ -72,6 +75,14 @@ def dump_loader(
         configs=resolved.configs,
         settings=settings,
     )
+
+
+def _copies_a_primary(container: ContainerSpec, content: SnapshotContent) -> bool:
+    """Whether a service starts PostgreSQL with a script that needs its primary."""
+    first = next(iter(container.args), "postgres")
+    is_script = bool(container.command) or not (first == "postgres" or first.startswith("-"))
+    words = (*container.command, *container.args)
+    return is_script and (content.is_standby or any("pg_basebackup" in word for word in words))
 
 
 def _choose(

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from shoal.common.backup.restic import Snapshot
-from shoal.model.volumes.snapshot_content import OTHER_FILES, PART
+from shoal.model.volumes.snapshot_content import AFTER_DUMP, OTHER_FILES, PART
 
 _LONGEST_BACKUP = timedelta(hours=25)
 
@@ -17,8 +17,13 @@ def with_other_files(
     Those that no dump names are kept as long as their dump may still be running.
     """
     gone = {snapshot.id for snapshot in expired}
+    repeated = [snapshot for snapshot in snapshots if snapshot.tags.get(AFTER_DUMP)]
     named = {s.tags[OTHER_FILES] for s in snapshots if OTHER_FILES in s.tags}
     needed = {s.tags.get(OTHER_FILES) for s in snapshots if s.id not in gone}
+    for dump in (s for s in snapshots if OTHER_FILES in s.tags):
+        later = {s.id for s in repeated if dump.id.startswith(s.tags[AFTER_DUMP])}
+        named |= later
+        needed |= set() if dump.id in gone else later
     unneeded = (
         snapshot
         for snapshot in snapshots

@@ -23,6 +23,8 @@ PART, OTHER_FILES = "part", "other-files"
 
 Without the usual tags, earlier versions neither list that snapshot nor delete it.
 """
+AFTER_DUMP = "after-dump"
+"""If those files change during the dump, a later snapshot has the dump's ID in this tag."""
 
 
 class DumpFormat(StrEnum):
@@ -51,6 +53,7 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
         other_files: the snapshot of the files that the dump does not stand for, if any.
         directory: where in those files the database was.
         variables: those from which the image writes the settings among those files.
+        is_standby: the dumped PostgreSQL followed a primary.
     """
 
     format: DumpFormat | None = None
@@ -60,6 +63,7 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
     other_files: str = ""
     directory: str = ""
     variables: Mapping[str, str] = field(default_factory=dict)
+    is_standby: bool = False
 
     @property
     def kind(self) -> str:
@@ -71,6 +75,8 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
             tags |= {"format": self.format.value, "dumped-by": self.dumped_by}
         if self.image:
             tags["image"] = self.image
+        if self.is_standby:
+            tags["standby"] = "true"
         if self.other_files:
             tags |= {OTHER_FILES: self.other_files, "directory": self.directory}
             tags["variables"] = msgspec.json.encode(self.variables).decode()
@@ -89,6 +95,7 @@ class SnapshotContent(FullJSON, frozen=True, kw_only=True):
                 other_files=tags.get(OTHER_FILES, ""),
                 directory=tags.get("directory", ""),
                 variables=msgspec.json.decode(tags.get("variables", "{}"), type=dict[str, str]),
+                is_standby="standby" in tags,
             )
         except (ValueError, msgspec.MsgspecError) as error:
             raise FailedPrecondition(

@@ -73,6 +73,8 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
         dump_env: returns further variables for `load`, given the first MiB or more of the dump.
         for_loading: returns how to start the container into which a dump is loaded. `secret`
             is a new random text.
+        stand_alone: changes `"$@"`, the arguments of a temporary server, so that it joins no
+            cluster, follows no primary and accepts writes; see `wrappers`.
     """
 
     name: str
@@ -87,6 +89,7 @@ class Database(msgspec.Struct, frozen=True, kw_only=True):
     script_env: Callable[[Launch], Mapping[str, str]] = lambda _: {}
     dump_env: Callable[[bytes], Mapping[str, str]] = lambda _: {}
     for_loading: Callable[[Launch, str], Launch] = lambda launch, _: launch
+    stand_alone: str = ""
 
     def script(self, work: str) -> str:
         """Return a script that waits for the server, and then runs `work`."""

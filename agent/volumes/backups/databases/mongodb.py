@@ -115,6 +115,31 @@ set -- mongorestore --archive --stopOnError --bypassDocumentValidation
     warn "the backup has no configuration of the replica set: run rs.initiate() again"
 """
 
+# The server refuses an empty --replSet, so it gets a copy of its configuration file without the
+# sections about a cluster. /dev/shm is writable even if the root file system is not.
+_STAND_ALONE = r"""
+copy_of() {
+    sed -e '/^\(replication\|sharding\)\(\.[A-Za-z]*\)\{0,1\} *:/{h;d;}' \
+        -e '/^[^ #]/{x;s/.*//;x;}' -e '/^ /{x;/./{x;d;};x;}' \
+        -e '/^\(replSet\|configsvr\|shardsvr\) *=/d' "$1" >/dev/shm/mongod-$$.conf &&
+        echo '#' >>/dev/shm/mongod-$$.conf && echo /dev/shm/mongod-$$.conf
+}
+before=
+for word; do
+    shift
+    case $before:$word in
+    --replSet:* | --keyFile:* | --clusterAuthMode:*) word= ;;
+    --config:* | -f:*) set -- "$@" "$(copy_of "$word")" ;;
+    *:--config=*) set -- "$@" --config "$(copy_of "${word#*=}")" ;;
+    *:--replSet | *:--replSet=* | *:--keyFile | *:--keyFile=*) ;;
+    *:--clusterAuthMode | *:--clusterAuthMode=*) ;;
+    *:--configsvr | *:--shardsvr | *:--transitionToAuth) ;;
+    *) set -- "$@" "$word" ;;
+    esac
+    before=$word
+done
+"""
+
 _OPLOG_ENTRY = b"\x02db\x00\x01\x00\x00\x00\x00\x02collection\x00\x06\x00\x00\x00oplog\x00"
 """The BSON with which an archive's table of contents lists the oplog."""
 
@@ -157,4 +182,5 @@ MONGODB = Database(
     script_env=_script_env,
     dump_env=_dump_env,
     for_loading=_for_loading,
+    stand_alone=_STAND_ALONE,
 )

@@ -213,6 +213,16 @@ if [ -n "$database" ] && [ -z "$(sql --database="$database" -e 'SHOW TABLES')" ]
 fi
 """
 
+# Each server knows only some of these, and ignores the other `loose` ones. What SET PERSIST has
+# stored would win over them.
+_STAND_ALONE = r"""
+set -- "$@" --loose-wsrep-on=OFF --loose-wsrep-provider=none \
+    --loose-skip-slave-start --loose-skip-replica-start \
+    --loose-group-replication-start-on-boot=OFF --loose-persisted-globals-load=OFF \
+    --loose-rpl-semi-sync-master-enabled=OFF --loose-rpl-semi-sync-source-enabled=OFF \
+    --read-only=OFF --loose-super-read-only=OFF
+"""
+
 
 def _dump_env(beginning: bytes) -> Mapping[str, str]:
     found = _RELEASE.search(beginning[:_HEADER_BYTES])
@@ -220,7 +230,12 @@ def _dump_env(beginning: bytes) -> Mapping[str, str]:
 
 
 def _for_loading(launch: Launch, secret: str) -> Launch:
-    """Choose the random password of root, so that the dump is loaded as root."""
+    """Choose the random password of root, so that the dump is loaded as root.
+
+    With `MARIADB_MASTER_HOST`, the image would make the new database a replica that applies its
+    primary's log from the beginning, on top of the dump.
+    """
+    launch = Launch({**launch.env, "MARIADB_MASTER_HOST": ""}, launch.command)
     if not any(launch.env.get(name) for name in _RANDOM_PASSWORD):
         return launch
     known = dict.fromkeys(("MYSQL_ROOT_PASSWORD", "MARIADB_ROOT_PASSWORD"), secret)
@@ -239,4 +254,5 @@ MYSQL = Database(
     load=_LOAD,
     dump_env=_dump_env,
     for_loading=_for_loading,
+    stand_alone=_STAND_ALONE,
 )

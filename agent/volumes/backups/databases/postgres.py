@@ -4,6 +4,7 @@ import re
 
 from agent.volumes.backups.databases.database import Database, Launch
 
+STANDBY_FILES = frozenset(("standby.signal", "recovery.conf"))
 _SQL_ERROR = 3
 """The exit status of `psql` after a statement has failed."""
 
@@ -76,6 +77,7 @@ FROM pg_database
 WHERE datname = :'name' AND datname NOT IN ('postgres', 'template0', 'template1') \gexec
 END
 
+[ -z "${SHOAL_NO_PASSWORD:-}" ] || password=
 without_superuser() {
     while IFS= read -r line; do
         case $line in
@@ -124,20 +126,27 @@ for name in $(sql -c 'SELECT oid FROM pg_database WHERE NOT datistemplate'); do
         psql --no-psqlrc --no-password -q -c ANALYZE ||
         warn "a database has no statistics yet, and may be slow: run ANALYZE in it"
 done
+stopped=$(sql -c "SELECT string_agg(subname, ', ') FROM pg_subscription" 2>/dev/null) || true
+[ -z "$stopped" ] || warn "these subscriptions are disabled, and follow no publisher: $stopped"
 [ "$(sql -c 'SHOW archive_mode')" = off ] ||
     warn "the write-ahead log begins again: give archive_command a new, empty archive"
 """
 
 
-def _for_loading(launch: Launch, _: str) -> Launch:
+def _for_loading(launch: Launch, secret: str) -> Launch:
     """Keep the write-ahead log in the restored volume: no other volume is replaced.
 
-    The jobs of pg_cron would change tables that are half loaded.
+    The jobs of pg_cron would change tables that are half loaded. A standby's service often
+    has no password, without which the image creates no database. The dump's then replaces ours.
     """
+    env = {**launch.env, "POSTGRES_INITDB_WALDIR": ""}
+    is_open = env.get("POSTGRES_HOST_AUTH_METHOD") == "trust"
+    if not (is_open or env.get("POSTGRES_PASSWORD") or env.get("POSTGRES_PASSWORD_FILE")):
+        env |= {"POSTGRES_PASSWORD": env.get("PGPASSWORD") or secret, "SHOAL_NO_PASSWORD": "1"}
     command = tuple(launch.command)
     if "postgres" in command[:2] or (command[1:2] == ("-c",) and "entrypoint" in command[0]):
         command += ("-c", "cron.launch_active_jobs=off")
-    return Launch({**launch.env, "POSTGRES_INITDB_WALDIR": ""}, command)
+    return Launch(env, command)
 
 
 POSTGRES = Database(

@@ -12,6 +12,7 @@ _FROM_FILE = re.compile(
 _VARIABLE = re.compile(r"\$\{(\w+)[^}]*\}|\$(\w+)")
 
 # The official images have no variable for the password, so the usual places are tried.
+# A temporary server leaves its primary. One that refuses that is a member of a Redis Cluster.
 _CONNECT = r"""
 client=$(program redis-cli valkey-cli)
 checker=$(program redis-check-rdb valkey-check-rdb)
@@ -33,6 +34,7 @@ connect() {
         "$(setting REDIS_PASSWORD VALKEY_PASSWORD)"; do
         unset REDISCLI_AUTH VALKEYCLI_AUTH
         [ -z "$password" ] || export REDISCLI_AUTH="$password"
+        [ -z "${SHOAL_IS_TEMPORARY:-}" ] || ask SLAVEOF NO ONE >/dev/null 2>&1 || true
         reason=$(ask PING 2>&1) || true
         case $reason in
         PONG) directory=$(config dir); break ;;
@@ -114,6 +116,21 @@ def _script_env(launch: Launch) -> Mapping[str, str]:
     }
 
 
+def _for_loading(launch: Launch, _: str) -> Launch:
+    """Keep the server out of its cluster, so that it leaves the restored `nodes.conf` alone.
+
+    It gets no wrapper: the image's entrypoint loads its modules only into the real program.
+    """
+    command = tuple(launch.command)
+    is_server = any(word.rpartition("/")[2] in REDIS.servers for word in command[:2])
+    is_option = (
+        "entrypoint" in command[0] and command[1:2] != () and command[1].startswith("--")
+    )
+    if (is_server or is_option) and command[-1] != "-":
+        command += ("--cluster-enabled", "no")
+    return Launch({**launch.env, "SHOAL_IS_TEMPORARY": "1"}, command)
+
+
 def _words(command: Sequence[str], env: Mapping[str, str]) -> Iterator[str]:
     """Yield the words of a command line, and those of a shell command in it."""
     for before, word in zip(["", *command], command, strict=False):
@@ -140,4 +157,5 @@ REDIS = Database(
     dump=_DUMP,
     load=_LOAD,
     script_env=_script_env,
+    for_loading=_for_loading,
 )

@@ -28,3 +28,16 @@ def test_other_files_expire_after_their_dump_or_a_day_after_it_failed() -> None:
         "of old",
         "of failed",
     ]
+
+
+def test_other_files_from_after_a_dump_expire_with_it() -> None:
+    snapshots = [
+        snapshot("old-1", 900, {"kind": "dump", "other-files": "before old"}),
+        snapshot("kept-1", 800, {"kind": "dump", "other-files": "before kept"}),
+        snapshot("after old", 900, {"part": "other-files", "after-dump": "old"}),
+        snapshot("after kept", 800, {"part": "other-files", "after-dump": "kept"}),
+    ]
+    assert [s.id for s in with_other_files(snapshots[:1], snapshots, NOW)] == [
+        "old-1",
+        "after old",
+    ]
