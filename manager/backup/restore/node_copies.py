@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from manager.backup.volumes.catalog import Saved, newest_of_each
+from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.restore_targets import placed
 from manager.backup.volumes.status import schedule_of
@@ -51,7 +51,7 @@ def with_snapshots(
 
     A copy without one begins empty, unless the schedule should have saved its volume.
     """
-    usable = (s for s in saved if record.at is None or s.taken_at <= record.at)
+    usable = up_to(saved, record.at)
     found = {(s.repository, s.copy[1:]): s for s in newest_of_each(usable) if s.copy[:1] == "@"}
     copies = copies_of(view, record)
     known = {(copy.volume, copy.hostname) for copy in copies}

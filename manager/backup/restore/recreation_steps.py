@@ -15,7 +15,7 @@ from manager.backup.restore.node_copies import (
     plan_copies,
 )
 from manager.backup.restore.old_nodes import former_name, is_old
-from manager.backup.volumes.catalog import Saved
+from manager.backup.volumes.catalog import Saved, up_to
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.restore_plan import Restoration, plan_restore
 from manager.orchestration.scheduler.volume_claims import report_of
@@ -153,7 +153,8 @@ def _snapshot_of(
     ]
     if not found:
         raise NotFound(f"the place has no backup of this cluster's volume {name}")
-    if not (earlier := [s for s in found if at is None or s.taken_at <= at]):
+    usable = {entry.snapshot for entry in up_to(saved, at)}
+    if not (earlier := [s for s in found if s.snapshot in usable]):
         first = utc_text(min(s.taken_at for s in found))
         raise NotFound(
             f"volume {name} has no backup that old; its first is of {first}: give a later --at"
