@@ -11,6 +11,7 @@ from manager.apps.records.manual_edits import edits_of, undone_edits
 from manager.apps.render.target import Target
 from manager.apps.specs.service_risks import adopted_paths, service_risks
 from manager.apps.volumes.bind_mounts import with_mounts
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.view import View
 from shoal.model.apps.domains import label_routes, own_routes, served_domains
 from shoal.model.apps.names import built_image_name, service_key
@@ -40,7 +41,7 @@ def deploy_risks(
         old = step.before and _without_volumes(step.before, released)
         mounts = data_mounts(old.spec, adopted_paths(view, old)) if old is not None else {}
         if step.action is Action.REMOVE:
-            risks += _removal(step.spec, mounts, steps)
+            risks += _removal(step.spec, mounts, pinning_paths(view, old), steps)
             risks += _lost_domains(view, step.spec, steps)
             continue
         risks += _shared_with_others(step, writers)
@@ -123,7 +124,10 @@ def _short(image: str) -> str:
 
 
 def _removal(
-    spec: ServiceSpec, mounts: Mapping[str, Storage], steps: Sequence[ServiceStep]
+    spec: ServiceSpec,
+    mounts: Mapping[str, Storage],
+    written: Mapping[str, str],
+    steps: Sequence[ServiceStep],
 ) -> Iterator[RiskyChange]:
     """Warn if removing a service leaves data that no other service mounts there."""
     if is_job(spec) or not mounts:
@@ -135,7 +139,12 @@ def _removal(
         for mount in data_mounts(step.spec).items()
     }
     for path, storage in mounts.items():
-        if not storage.source:
+        if path in written:
+            text = (
+                f"it is removed. Its data in {path} stays in volume {written[path]}, which no"
+                " service will use"
+            )
+        elif not storage.source:
             text = f"it is removed, with the data of its anonymous volume at {path}"
         elif (path, storage) not in staying:
             text = (

@@ -22,11 +22,13 @@ from manager.apps.specs.readiness import update_state
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.state.app_records import AppRecords
 from manager.apps.state.failed_values import first_run_failures
+from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from manager.control.waking import waking
 from manager.orchestration.orchestrator.fallback import fallback_spec
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.replicas import is_asleep
 from manager.serving import AT_ONCE
 from manager.store.commit import fold
@@ -185,13 +187,18 @@ class ServiceWriter:
         return Create(wanted) if present is None else Update(wanted)
 
     async def remove(self, service: Service) -> None:
-        """Remove a service, if it is still there."""
+        """Remove a service, if it is still there. Written anonymous volumes stay."""
 
-        def decide() -> Change | None:
-            present = self._memory.service(service.id)
-            return Delete(present) if present is not None else None
+        def decide() -> Group:
+            view = self._memory
+            if (present := view.service(service.id)) is None:
+                return Group(())
+            changes: list[Change] = [Delete(present)]
+            if pinning_paths(view, present):
+                changes += keeping_anonymous_volumes(view, present, self._clock.now())
+            return Group(tuple(changes), f"deploy of {self._app}")
 
-        await self._write(decide)
+        await self.commit(decide)
 
     async def roll_back(self, service: Service, *, by_user: bool = False) -> None:
         """Restore the last spec that worked, unless the service has changed meanwhile."""

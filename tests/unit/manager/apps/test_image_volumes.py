@@ -14,7 +14,7 @@ from shoal.model.changes import Create, Delete
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import ContainerStatus
-from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
+from shoal.model.volumes.locations import AnonymousVolumes, OutdatedCopy, VolumeClaim
 from shoal.model.volumes.written_volumes import AppImageVolumes, NodeWrittenVolumes
 from tests.builders import make_service, make_task
 from tests.unit.manager.apps.app_cluster import AppCluster, simulated
@@ -85,3 +85,26 @@ async def test_first_deploy_after_an_upgrade_pins_and_says_so_once(shop: AppClus
 
     await shop.deploy(app(db=service(on="w1", image="app:2"), queue=service(on="w1")))
     assert "anonymous volumes of" not in shop.notices
+
+
+@simulated
+async def test_deploy_that_renames_a_service_keeps_its_written_volume(shop: AppCluster) -> None:
+    await shop.deploy(app(db=service(on="w1"), cache=service(on="w1")))
+    node = node_named(shop, "w1").id
+    kept = [
+        AnonymousVolumes(
+            id=AnonymousVolumes.id_for(shop.service(name).id),
+            node_id=node,
+            hostname="w1",
+            names={"/data": f"of-{name}"},
+        )
+        for name in ("db", "cache")
+    ]
+    written = NodeWrittenVolumes(id=NodeWrittenVolumes.id_for(node), names=("of-db",))
+    await shop.manager.write(*map(Create, (*kept, written)))
+    await asyncio.sleep(10)
+    await shop.deploy(app(postgres=service(on="w1")), remove_orphans=True)
+    await asyncio.sleep(10)
+    assert [copy.volume for copy in shop.memory.all_keyed(OutdatedCopy)] == ["of-db"]
+    assert not shop.memory.all_keyed(VolumeClaim)
+    assert "Its data in /data stays in volume of-db" in shop.notices
