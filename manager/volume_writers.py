@@ -9,16 +9,23 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from manager.view import View, adopted_volumes
+from shoal.model.apps.lifecycle import is_one_off
+from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import longest_stop_time, mounts_in, update_rule
 from shoal.model.host_paths import is_within
-from shoal.model.objects import Node, Task
+from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
 from shoal.model.volumes.data_mounts import Storage, data_mounts, storage_of
-from shoal.model.volumes.locations import NodeVolumeDetails
+from shoal.model.volumes.locations import (
+    NodeVolumeDetails,
+    NodeVolumes,
+    VolumeClaim,
+    claim_name,
+)
 
 STOP_MARGIN = timedelta(seconds=45)
 """Extra time for a task to end beyond its stop grace period: for connection draining, for
@@ -53,7 +60,9 @@ def former_writer(view: View, task: Task, node: Node) -> FormerWriter | None:
         if other.service_id == service.id or not _may_run(other):
             continue
         for storage in _given_up(view, other, node, service.created_at):
-            if _overlaps(storage, needed) and not _is_in_use(view, task, storage, node):
+            if not _overlaps(storage, needed) or _is_in_use(view, task, storage, node):
+                continue
+            if not (other.wanted and _replaces_nothing(view, service, task, storage)):
                 return FormerWriter(other, storage)
     return None
 
@@ -103,7 +112,10 @@ def _given_up(view: View, task: Task, node: Node, rival_created_at: datetime) ->
     """Return what a task writes, but its service no longer does.
 
     A service without replicas has given its files up only to services that were created later.
+    A canary's candidate runs beside other tasks on purpose.
     """
+    if is_candidate(task.service_spec.labels):
+        return []
     service = view.service(task.service_id)
     if service is None or (
         task.desired_state is TaskState.REMOVE
@@ -131,13 +143,32 @@ def _anonymous(view: View, task: Task, node: Node) -> list[Storage]:
 
 
 def _is_in_use(view: View, task: Task, storage: Storage, node: Node) -> bool:
-    """Whether the task's predecessor or a running replica has opened a storage on the node."""
+    """Whether a replica, the task's predecessor or a job's earlier run has opened a storage.
+
+    A network volume has the same files on every node.
+    """
+    known = view.keyed(NodeVolumes, node.id)
+    is_remote = known is not None and storage.source in known.report.other
     return any(
         _overlaps(storage, _written(other, other.service_spec, node))
         for other in view.tasks_of_service(task.service_id)
-        if other.node_id == node.id and has_started(other)
-        if not other.ended or other.id == task.replaces
+        if (is_remote or other.node_id == node.id) and has_started(other)
+        if not other.ended or other.id == task.replaces or _is_finished_run(other)
     )
+
+
+def _is_finished_run(task: Task) -> bool:
+    return task.job_iteration is not None and task.status.state is TaskState.COMPLETE
+
+
+def _replaces_nothing(view: View, service: Service, task: Task, storage: Storage) -> bool:
+    """Whether the task is a one-off, or returns to its volume after a scale to zero.
+
+    It waits for no task that is still wanted, which a paused update keeps without a limit.
+    """
+    claim = view.keyed(VolumeClaim, claim_name(service.spec.name, task.slot, storage.source))
+    returns = claim is not None and claim.task_created_at >= service.created_at
+    return is_one_off(service.spec.labels) or (returns and task.replaces is None)
 
 
 def _written(task: Task, spec: ServiceSpec, node: Node) -> list[Storage]:

@@ -139,7 +139,12 @@ def held_tasks(event: Event, view: View) -> Iterable[str]:
         writers = (
             list(view.tasks_of_service(changed.id)) if isinstance(changed, Service) else []
         )
-    nodes = dict.fromkeys(t.node_id for t in writers if t.node_id and mounts_in(t.service_spec))
+    nodes = dict.fromkeys(
+        task.node_id
+        for task in writers  # a removed one may have anonymous volumes
+        if task.node_id
+        and (mounts_in(task.service_spec) or task.desired_state is TaskState.REMOVE)
+    )
     neighbours = (task for node in nodes for task in view.tasks_of_node(node))
     held = (task.service_id for task in neighbours if task.desired_state is TaskState.READY)
     return (*tasks_or_their_node(event, view), *held)

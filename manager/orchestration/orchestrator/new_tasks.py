@@ -14,7 +14,7 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.view import View
 from shoal.model.changes import Create, Update
-from shoal.model.defaults import is_job
+from shoal.model.defaults import is_job, mounts_in
 from shoal.model.ids import IdSource, NodeID, TaskID
 from shoal.model.ingress.traefik_source import is_proxy
 from shoal.model.objects import Service, Task, TaskStatus
@@ -97,13 +97,17 @@ class TaskMaker(msgspec.Struct, frozen=True):
         return found[-1] if found else None
 
     def task_to_wait_for(self, task: Task) -> Task:
-        """Return `task`, or the older task that it is itself still waiting for."""
+        """Return `task`, or the older task that it is itself still waiting for.
+
+        A held task has not opened the mounts that it adds, so it does not pass them on.
+        """
         if task.desired_state is not TaskState.READY or task.replaces is None:
             return task
         before = self.view.task(task.replaces)
-        if before is not None and not before.ended and before.slot == task.slot:
-            return before
-        return task
+        if before is None or before.slot != task.slot:
+            return task
+        has_same_mounts = mounts_in(before.service_spec) == mounts_in(task.service_spec)
+        return task if before.ended and has_same_mounts else before
 
     def _default_log_driver(self) -> LogDriver | None:
         cluster = self.view.cluster()

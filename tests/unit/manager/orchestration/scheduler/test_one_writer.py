@@ -5,11 +5,14 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from shoal.model.container import Mount
+from shoal.model.apps.lifecycle import RUN_OF_LABEL
+from shoal.model.canary.records import CANDIDATE_OF_LABEL
+from shoal.model.container import DriverConfig, Mount, VolumeOptions
 from shoal.model.objects import ContainerStatus, Task, TaskStatus
-from shoal.model.shoal_labels import OVERLAP, PIN_VOLUMES
-from shoal.model.spec.service import Global, ServiceMode
-from shoal.model.states import TaskState, UpdateState
+from shoal.model.shoal_labels import JOB_SCHEDULE, OVERLAP, PIN_VOLUMES
+from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
+from shoal.model.spec.task import RestartPolicy
+from shoal.model.states import NodeState, TaskState, UpdateState
 from tests.builders import make_service, make_spec
 from tests.unit.manager.orchestration.scheduler.test_local_volumes import Hosts, on
 
@@ -41,7 +44,7 @@ class SlowHosts(Hosts):
         self.put(replace(task, status=status))
 
     def set(self, name, *mounts, **more):
-        spec = make_spec(name=name, mounts=mounts, placement=on("n1"), **more)
+        spec = make_spec(name=name, mounts=mounts, **{"placement": on("n1")} | more)
         container = replace(spec.task_template.container_spec, stop_grace_period=GRACE_NS)
         spec = replace(
             spec, task_template=replace(spec.task_template, container_spec=container)
@@ -198,3 +201,96 @@ def test_new_service_starts_at_once_unless_both_write_the_same_files(before, aft
     hosts.set("new", after, labels=labels)
     hosts.run_for()
     assert hosts.running("new")
+
+
+def test_second_update_during_a_swap_still_waits():
+    """The task that it replaces has a container, but has never opened the volume."""
+    hosts = SlowHosts()
+    hosts.set("a", volume("one"))
+    hosts.set("b", volume("two"))
+    old = hosts.linger("b")
+    hosts.set("a", volume("two"))
+    hosts.decide()
+    hosts.set("b", volume("one"))
+    hosts.run_for()
+    hosts.set("a", volume("two"), image="app:2")
+    hosts.check_starts_after("a", old)
+
+
+def test_failover_of_a_shared_network_volume_does_not_wait():
+    driver = DriverConfig(name="local", options={"type": "nfs"})
+    share = volume(volume_options=VolumeOptions(driver_config=driver))
+    hosts = SlowHosts()
+    hosts.set_node("n3", availability="drain")
+    hosts.reports("n1", other=("data",))
+    hosts.set("worker", share)
+    hosts.linger("worker")
+    hosts.set("web", share, placement=None)
+    hosts.run_for()
+    assert hosts.running("web")[0].node_id == "n2"
+    hosts.remove("worker")
+    hosts.set_node("n2", state=NodeState.DOWN)
+    hosts.run_for()
+    assert [task.node_id for task in hosts.running("web")] == ["n1"]
+
+
+def test_service_does_not_wait_for_the_end_of_a_canary():
+    hosts = SlowHosts()
+    hosts.set("web-canary", bind("/mnt/uploads"), labels={CANDIDATE_OF_LABEL: "web"})
+    hosts.linger("web-canary")
+    hosts.remove("web-canary")
+    hosts.set("web", bind("/mnt/uploads"))
+    hosts.run_for()
+    assert hosts.running("web")
+
+
+JOB = ServiceMode(replicated_job=ReplicatedJob())
+
+
+def pause_update_that_drops_the_volume(hosts):
+    """The first new task fails, so the second old one keeps running with the volume."""
+    hosts.fails = lambda task: task.spec.container_spec.image == "broken"
+    hosts.set("worker", image="broken", replicas=2, restart=RestartPolicy(condition="none"))
+    hosts.run_for(3600)
+    assert hosts.tables.service_named("worker").update_status.state is UpdateState.PAUSED
+    assert hosts.running("worker")
+
+
+def completed(hosts, name):
+    tasks = hosts.tables.tasks_of_service(hosts.tables.service_named(name).id)
+    return {task.id for task in tasks if task.status.state is TaskState.COMPLETE}
+
+
+def test_scheduled_job_that_shared_the_volume_runs_beside_a_paused_update():
+    hosts = SlowHosts()
+    hosts.set("worker", volume(), replicas=2)
+    hosts.set("report", volume(), mode=JOB, labels={JOB_SCHEDULE: "0 * * * *"})
+    hosts.run_for(3600)
+    assert completed(hosts, "report")
+    pause_update_that_drops_the_volume(hosts)
+    before = completed(hosts, "report")
+    hosts.run_for(3600)
+    assert completed(hosts, "report") - before
+
+
+def test_one_off_task_runs_beside_a_paused_update():
+    hosts = SlowHosts()
+    hosts.set("web", volume())
+    hosts.set("worker", volume(), replicas=2)
+    hosts.run_for()
+    pause_update_that_drops_the_volume(hosts)
+    hosts.set("web-run", volume(), labels={RUN_OF_LABEL: "web"})
+    hosts.run_for()
+    assert hosts.running("web-run")
+
+
+def test_service_that_shared_the_volume_returns_from_zero_beside_a_paused_update():
+    hosts = SlowHosts()
+    hosts.set("web", volume())
+    hosts.set("worker", volume(), replicas=2)
+    hosts.run_for()
+    hosts.set("web", volume(), replicas=0)
+    pause_update_that_drops_the_volume(hosts)
+    hosts.set("web", volume())
+    hosts.run_for()
+    assert hosts.running("web")

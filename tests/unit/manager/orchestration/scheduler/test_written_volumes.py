@@ -1,5 +1,7 @@
 """An app's single replica stays with the anonymous volumes that it has written to."""
 
+from datetime import timedelta
+
 import pytest
 from msgspec.structs import replace
 
@@ -220,3 +222,17 @@ def test_service_that_mounts_the_volume_by_name_waits_for_the_removed_one(shop: 
     shop.decide()
     assert shop.wanted("renamed")[0].status.err.startswith(f"waits for task {old.id} of")
     assert shop.places("renamed") == ["n2"]
+
+
+def test_prepared_task_starts_when_the_removed_one_leaves_its_volume(shop: Shop) -> None:
+    (old,) = shop.wanted()
+    shop.deploy("other", volumes="", placement=on("n2"))
+    shop.settle()
+    shop.deploy("other", volumes="a1", placement=on("n2"))
+    shop.decide()
+    shop.remove()
+    while shop.decide() + shop.obey(only=lambda task: task.id != old.id):
+        pass
+    assert shop.wanted("other")[0].desired_state is TaskState.READY
+    shop.settle(timedelta())
+    assert shop.wanted("other")[0].status.state is TaskState.RUNNING
