@@ -19,12 +19,10 @@ def grace_period(container: Container) -> int:
 
 
 def grace_left(container: Container) -> float:
-    """Return the rest of the grace period: all of it before the stop signal."""
-    stop = container.state.stop
-    seconds = grace_period(container) if stop is None else stop.seconds
-    if seconds < 0:
-        return math.inf
-    return seconds if stop is None else max(0.0, stop.signalled_at + seconds - monotonic())
+    """Return the rest of the grace period: all of it until a stop with a limit has begun."""
+    if (stop := container.state.stop) is not None and stop.has_limit:
+        return max(0.0, stop.signalled_at + stop.seconds - monotonic())
+    return math.inf if (seconds := grace_period(container)) < 0 else seconds
 
 
 def grace_at_shutdown(container: Container, limit: float) -> float:
@@ -53,5 +51,6 @@ def spare_seconds(containers: Iterable[Container]) -> float:
     if not any(c.record.owner and (c.task_over or c.state.stop) for c in running):
         return 0.0
     limit = MAX_STOP_CONTAINERS_SECONDS
-    later = (grace_at_shutdown(c, limit) for c in running if c.state.stop is None)
+    unbegun = (c for c in running if not (c.state.stop and c.state.stop.has_limit))
+    later = (grace_at_shutdown(c, limit) for c in unbegun)
     return limit - max(later, default=0.0)

@@ -454,7 +454,7 @@ class Lifecycle(TaskOwner):
                 if not before.running:  # the earlier agent died before it recorded the start
                     container.change_state(started_at=self._clock.now())
                 self._start_supervision(container)
-                if before.stop is not None:
+                if before.stop is not None and before.stop.has_limit:
                     self._start_task(self._stop_unattended(container), f"stop {container.id}")
                 elif container.record.owner and container.record.stopped_by_hand:
                     self._signalled_earlier.add(container.id)
@@ -510,8 +510,9 @@ class Lifecycle(TaskOwner):
 
 
 def _note_stop(container: Container, seconds: int) -> None:
-    """Record the first stop signal of a run."""
-    if container.state.running and container.state.stop is None:
+    """Record a run's first stop with a limit. One without must not keep later ones waiting."""
+    stop = container.state.stop
+    if container.state.running and not (stop and stop.has_limit):
         container.change_state(stop=Stop(signalled_at=monotonic(), seconds=seconds))
 
 

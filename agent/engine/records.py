@@ -121,6 +121,10 @@ class Stop(msgspec.Struct, frozen=True, kw_only=True):
     signalled_at: float
     seconds: int
 
+    @property
+    def has_limit(self) -> bool:
+        return self.seconds >= 0
+
 
 class State(msgspec.Struct, frozen=True, kw_only=True):
     """The state of a container. `exit_code` is that of the last run."""

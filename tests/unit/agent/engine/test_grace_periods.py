@@ -150,3 +150,17 @@ async def test_wait_for_stopping_tasks_leaves_the_others_their_period(tmp_path: 
         assert spare_seconds([worker.container, other.container]) == 0
         await worker.begin_stop(lifecycle)
         assert spare_seconds([worker.container, other.container]) == 15 * 60
+
+
+@pytest.mark.parametrize("second", ["stop", "shutdown", "volume"])
+@in_virtual_time
+async def test_stop_without_a_limit_does_not_keep_later_ones_waiting(
+    tmp_path: Path, second: str
+) -> None:
+    worker = Worker(tmp_path)
+    async with worker.agent() as lifecycle:
+        await worker.begin_stop(lifecycle, -1)
+    async with worker.agent() as lifecycle, asyncio.timeout(7200):
+        await asyncio.sleep(18 * 60)
+        await SECOND_STOPS[second](lifecycle, worker.container)
+    assert worker.signals == [(TERM, 0), (KILL, 30)]
