@@ -96,7 +96,7 @@ class RecreationHandlers:
             pending = view.keyed(PendingTakeOver, PENDING)
             # A place that the user has chosen for the new cluster's own backups stays.
             if pending is not None and not pending.own_places:
-                yield from reading_from(view, origin.source, self._operations.sealer, now)
+                yield from reading_from(view, origin, self._operations.sealer, now)
 
         await self._write(decide, "the hosts have joined")
         return call.empty()

@@ -59,7 +59,7 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
         unsaved: describes the volumes of global services that have no backup, and begin empty.
         replacing: the apps that are getting a newer definition, each with the names of the
             services that a user had stopped.
-        replaced: the apps that have got it, or were in use before they could.
+        replaced: the apps that have got it, or that a user has chosen to run without it.
     """
 
     table = "recreation"
@@ -79,9 +79,14 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
 
 
 class Origin(FullJSON, frozen=True, kw_only=True):
-    """Where the images and volumes are; without a `source`, at the schedule's place."""
+    """Where the images and volumes are; without a `source`, at the schedule's place.
+
+    Attributes:
+        passphrase: without a `source`, the one that has replaced the schedule's, if any.
+    """
 
     source: BackupSource | None = None
+    passphrase: str = ""
     at: datetime | None = None
 
 
@@ -116,6 +121,7 @@ class LaterDefinition(FullJSON, frozen=True, kw_only=True):
     """`defined_at` is the time of the definition that the app has got now, if any."""
 
     defined_at: datetime | None = None
+    obstacles: tuple[str, ...] = ()
     remarks: tuple[str, ...] = ()
 
 

@@ -24,6 +24,7 @@ from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.storages import Storages
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
+from manager.view import awaits_take_over
 from shoal.common.backup.file_names import short_id
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock
@@ -33,6 +34,7 @@ from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.recreation import LaterApps, LaterDefinition
 from shoal.model.rollouts import AppRollout
+from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _ROLLOUT_SECONDS = 600.0
 
@@ -111,13 +113,16 @@ class LaterDefinitions:
         view, record = self._view, record_in(self._view)
         if app in record.replaced:
             return LaterDefinition()
+        if replaced_apps.is_deployed_by_user(view, record, app):
+            return await self._keep(app)
         request_id = replaced_apps.request_id(record)
         async with self._storages.open(None) as repositories:
             if (later := await self._read(repositories, app)) is None:
                 return LaterDefinition()
             if replaced_apps.is_in_use(view, record, app):
-                await self._write(lambda: replaced_apps.keeping(record_in(view), app))
-                return LaterDefinition(remarks=(_already_in_use(app),))
+                if not awaits_take_over(view):
+                    return await self._keep(app)
+                return LaterDefinition(obstacles=(_already_in_use(app),))
             restored = {v.name for v in later.definition.volumes if not v.is_excluded}
             definition, notes = intents.fitted(view, later.definition, restored)
             await load_missing_images(self._nodes, later.backups, later.snapshot)
@@ -137,6 +142,10 @@ class LaterDefinitions:
             defined_at=later.snapshot.time, remarks=tuple(f"App {app}: {n}." for n in notes)
         )
 
+    async def _keep(self, app: str) -> LaterDefinition:
+        await self._write(lambda: replaced_apps.keeping(record_in(self._view), app))
+        return LaterDefinition()
+
     async def _deploy(self, definition: AppDefinition, request_id: str) -> None:
         view, app, operations = self._view, definition.app, self._operations
         await self._write(lambda: replaced_apps.removing(view, record_in(view), app))
@@ -155,5 +164,6 @@ def _already_in_use(app: str) -> str:
         f"App {app} was changed after this backup, but is already in use here, and stays as it"
         " is. Its data may be newer than its release and settings: deploy it again. Without its"
         f" project, before the take-over: `shoal rm {app} --volumes`, which deletes what it has"
-        f" written here, and `{app_command('restore', app, ('--deploy',))}`."
+        f" written here, and `{app_command('restore', app, ('--deploy',))}`. To go on as it"
+        f" is: `{TAKE_OVER_COMMAND}`."
     )

@@ -15,12 +15,11 @@ from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
 from shoal.model.backup_passphrases import OldPassphrases
 from shoal.model.changes import Change, Delete, Update
 from shoal.model.image_backups import ImageRecoveryFailure
+from shoal.model.recreation import Origin
 from shoal.model.volume_backups import VolumeBackupRecord
 
 
-def reading_from(
-    view: View, source: BackupSource | None, sealer: Sealer, now: datetime
-) -> Iterator[Change]:
+def reading_from(view: View, origin: Origin, sealer: Sealer, now: datetime) -> Iterator[Change]:
     """The place may be a copy of the schedule's, or have other keys or another endpoint.
 
     A new due time also makes the leader fetch the images again after a failure.
@@ -30,13 +29,17 @@ def reading_from(
     if (failure := view.keyed(ImageRecoveryFailure, SCHEDULED)) is not None:
         yield Delete(failure)
     changed = replace(schedule, error="", due_at=now, updated_at=now)
-    if source is None:
+    if origin.source is None and not origin.passphrase:
         yield Update(changed)
         return
+    stored = msgspec.json.decode(sealer.open(schedule.sealed, schedule.id), type=Credentials)
+    source = origin.source or BackupSource(
+        destination=schedule.spec.destination,
+        credentials=replace(stored, passphrase=origin.passphrase),
+    )
     sealed = sealer.seal(msgspec.json.encode(source.credentials), schedule.id)
     spec = replace(schedule.spec, destination=source.destination)
     yield Update(replace(changed, spec=spec, sealed=sealed))
-    stored = msgspec.json.decode(sealer.open(schedule.sealed, schedule.id), type=Credentials)
     if not is_same(stored.passphrase, source.credentials.passphrase):
         # The change since the backup may have revoked these too.
         yield from map(Delete, view.all_keyed(OldPassphrases))

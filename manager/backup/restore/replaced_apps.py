@@ -37,13 +37,16 @@ def is_same_release(one: AppDefinition, other: AppDefinition) -> bool:
     return digest_of(replace(one, volumes=())) == digest_of(replace(other, volumes=()))
 
 
+def is_deployed_by_user(view: View, record: Recreation, app: str) -> bool:
+    rollout = view.keyed(AppRollout, app)
+    if rollout is None or rollout.created_at <= record.created_at:
+        return False
+    return dict(rollout.requests).get(request_id(record)) != rollout.app_version
+
+
 def is_in_use(view: View, record: Recreation, app: str) -> bool:
     """Whether the app has run, got data or been deployed by a user in the new cluster."""
-    services, rollout = view.services_of_app(app), view.keyed(AppRollout, app)
-    is_ours = rollout is not None and dict(rollout.requests).get(request_id(record)) == (
-        rollout.app_version
-    )
-    is_deployed = rollout is not None and rollout.created_at > record.created_at and not is_ours
+    services, is_deployed = view.services_of_app(app), is_deployed_by_user(view, record, app)
     has_run = any(
         task.node_id is not None and view.node(task.node_id) is not None
         for service in services

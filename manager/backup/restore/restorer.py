@@ -208,7 +208,7 @@ class Restorer(Struct, frozen=True):
         renewed = Record(CLUSTER, encode_object(cluster))
         authorities = Authorities(await memory_of([renewed]), sealer)
         info = await self._new_member(snapshot, authorities, me, incarnation)
-        changes = Update(cluster), *reading_from(snapshot.memory, origin.source, sealer, now)
+        changes = Update(cluster), *reading_from(snapshot.memory, origin, sealer, now)
         await write_records(self.kv, _changed(snapshot.records, changes))
         record = separation.record_of(self.ids.new(), snapshot.header.taken_at, origin.at, now)
         node = Node(

@@ -42,7 +42,7 @@ from shoal.model.shoal_labels import AT_UPDATES
 from shoal.model.states import TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore, VolumeBackupRecord
-from shoal.model.volumes.local_volumes import local_volumes, volumes_of_task
+from shoal.model.volumes.local_volumes import local_volumes, volumes_of_slot, volumes_of_task
 from shoal.model.volumes.locations import (
     AnonymousVolumes,
     OutdatedCopy,
@@ -268,7 +268,7 @@ def _is_held(view: View, service: Service) -> bool:
     A service with volumes waits for them anyway, and the ingress needs neither.
     """
     spec = service.spec
-    if view.all_keyed(VolumeClaim, spec.name) or job_schedule(spec):
+    if _awaits_volume(view, service) or job_schedule(spec):
         return False
     if is_job(spec) and not is_global(spec):
         return any(
@@ -276,6 +276,16 @@ def _is_held(view: View, service: Service) -> bool:
             for task in view.tasks_of_service(service.id)
         )
     return bool(app_of(spec.labels)) or not is_global(spec)
+
+
+def _awaits_volume(view: View, service: Service) -> bool:
+    """A claim stays when its service no longer mounts the volume, or is no longer pinned."""
+    adopted, is_shared = adopted_volumes(view, service), shared_plugins(view)
+    return any(
+        claim.volume in volumes_of_slot(service, claim.slot, is_shared)
+        or (adopted is not None and claim.volume in adopted.names.values())
+        for claim in view.all_keyed(VolumeClaim, service.spec.name)
+    )
 
 
 def _hold_services(view: View, record: Recreation) -> Iterator[Change]:

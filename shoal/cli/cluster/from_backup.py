@@ -160,7 +160,8 @@ async def read_backup(arguments: argparse.Namespace) -> Backup:
     given, host_dir = arguments.file, arguments.host_dir
     at = None if arguments.at is None else parse_time(arguments.at, SystemClock().now())
     await places.choose_file(arguments, allows_time_for_file=True)
-    arguments.passphrase, current = await choose_passphrases(arguments)
+    of_file, current = await choose_passphrases(arguments)
+    arguments.passphrase = of_file
     snapshot = await files.read_cluster_backup(arguments)
     arguments.passphrase = current
     _warn_of_newer_file(arguments.file, at)
@@ -183,7 +184,9 @@ async def read_backup(arguments: argparse.Namespace) -> Backup:
         file=arguments.file,
         facts=facts,
         snapshot=snapshot,
-        origin=Origin(source=source if is_source else None, at=at),
+        origin=Origin(source=source, at=at)
+        if is_source
+        else Origin(at=at, passphrase="" if current == of_file else current),
         local_directory="" if is_remote else place,
         folders=folders,
     )

@@ -40,14 +40,16 @@ async def choose_passphrases(arguments: argparse.Namespace) -> tuple[str, str]:
     async with open_storage(*files.access_to(place, arguments), SystemClock()) as storage:
         backups = _Backups(storage, name, arguments.file)
         newest = await backups.newest()
-        if newest == name and len(given) == 1:
+        if len(given) == 1 and parse_name(name) is None:  # taken by hand
             return given[0], given[0]
         if (of_file := await _first(given, backups.opens_chosen)) is None:
-            if newest == name or await _first(given, backups.is_current) is None:
+            if await _first(given, backups.is_current) is None:
                 raise InvalidArgument(f"wrong passphrase for {arguments.file}")
             why = f"{arguments.file} was written with an earlier passphrase"
             of_file = await _ask(why, "earlier passphrase", backups.opens_chosen)
         if newest == name:  # a copy of one file says nothing about the place on the hosts
+            if given == [of_file]:
+                return of_file, of_file
             is_alone = not await backups.repositories()
             if is_alone and of_file != given[0]:
                 return of_file, given[0]

@@ -119,6 +119,7 @@ class Recovery:
         used = await patiently(
             lambda: self._client.call("POST", path, LaterDefinition, body=request)
         )
+        self._obstacles += used.obstacles
         self._remarks += used.remarks
         if used.defined_at is not None:
             self._newer.append(

@@ -18,9 +18,15 @@ from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.backup import BackupSchedule
 from shoal.model.changes import Create
-from shoal.model.errors import NotFound
+from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.objects import Config, Network, Secret
-from shoal.model.recreation import LaterApps, LostDataRequest, Recreation, StartRequest
+from shoal.model.recreation import (
+    LaterApps,
+    LaterDefinition,
+    LostDataRequest,
+    Recreation,
+    StartRequest,
+)
 from shoal.model.take_over import PendingTakeOver
 from shoal.model.volume_backups import VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
@@ -83,6 +89,8 @@ class Recreated:
 async def recreated(place, taken, at=None):
     backup, view, taken_at = taken
     async with defined_apps(place) as new:
+        for _ in range(1000):  # both clusters draw their IDs from one seed
+            new.apps.manager.operations.ids.new()
         record = separation.record_of("mark", taken_at, at, new.apps.now())
         for step in separation.steps(backup, record):
             apply(view, step(view))
@@ -146,8 +154,43 @@ async def test_app_that_already_runs_is_named_and_not_replaced(place) -> None:
     async with recreated(place, (await lose_changed_shop(place))[0]) as cluster:
         await cluster.finish()
         before = {service.id for service in cluster.view.services()}
-        assert "already in use" in (await cluster.definitions.bring_back("shop")).remarks[0]
+        for _ in range(2):  # a repeated command fails too
+            (obstacle,) = (await cluster.definitions.bring_back("shop")).obstacles
+            assert "already in use" in obstacle
         assert {service.id for service in cluster.view.services()} == before
+        await cluster.new.deploy(WITH_QUEUE.replace("hello", "newest"), FILES)
+        assert await cluster.definitions.bring_back("shop") == LaterDefinition()
+
+
+@pytest.mark.release
+@with_place
+async def test_service_that_once_had_a_volume_waits_for_the_newer_definition(place) -> None:
+    async with defined_apps(place) as old:
+        await back_up_shop(old)
+        without_files = SHOP.replace("    volumes: [files:/files]\n", "")
+        await old.deploy(without_files, FILES)
+        taken = await cluster_backup(old)
+        await old.deploy(without_files.replace("hello", "later"), FILES)
+        await old.back_up()
+    async with recreated(place, taken) as cluster:
+        await asyncio.sleep(60)
+        assert (await cluster.definitions.bring_back("shop")).defined_at
+        await cluster.finish()
+
+
+@pytest.mark.release
+@with_place
+async def test_deploy_from_the_project_makes_a_damaged_definition_needless(place) -> None:
+    async with recreated(place, (await lose_changed_shop(place))[0]) as cluster:
+        (repository,) = place.apps.values()
+        for key, (snapshot, _) in repository.saved.items():
+            if snapshot.tags["kind"] == "definition":
+                repository.saved[key] = snapshot, b"damaged"
+        with pytest.raises(FailedPrecondition, match="damaged"):
+            await cluster.definitions.bring_back("shop")
+        await cluster.finish()
+        await cluster.new.deploy(WITH_QUEUE, FILES)
+        assert await cluster.definitions.bring_back("shop") == LaterDefinition()
 
 
 @pytest.mark.release

@@ -35,7 +35,7 @@ from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitBranch
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import JobStatus
-from shoal.model.recreation import RECREATED, Recreation
+from shoal.model.recreation import RECREATED, Origin, Recreation
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord
 from shoal.model.shoal_labels import ABANDON_VOLUMES, BACKUP_EXCLUDE, JOB_SCHEDULE
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
@@ -296,14 +296,16 @@ def test_review_app_is_no_obstacle_and_is_named(expires, advice):
 
 
 @pytest.mark.parametrize(("given", "keeps_older"), [("then", True), ("now", False)])
-def test_replaced_passphrases_are_not_stored(given, keeps_older):
+@pytest.mark.parametrize("names_place", [True, False])
+def test_replaced_passphrases_are_not_stored(given, keeps_older, names_place):
     sealer = Sealer(b"k" * 32)
     sealed = sealer.seal(msgspec.json.encode(Credentials(passphrase="then")), SCHEDULE.id)
     older = OldPassphrases(id=OldPassphrases.id_for(SCHEDULED), passphrases=())
     view = tables(replace(SCHEDULE, sealed=sealed), older)
     credentials = Credentials(passphrase=given)
     source = BackupSource(destination=SCHEDULE.spec.destination, credentials=credentials)
-    apply(view, reading_from(view, source, sealer, NOW))
+    origin = Origin(source=source) if names_place else Origin(passphrase=given)
+    apply(view, reading_from(view, origin, sealer, NOW))
     assert Storages(view, sealer, None).scheduled() == source
     assert bool(view.all_keyed(OldPassphrases)) == keeps_older
 

@@ -164,3 +164,26 @@ def test_old_passphrase_is_enough_while_it_opens_the_repository(changed, capsys,
             read("--from", changed, *EARLIER).origin.source.credentials.passphrase == "secret"
         )
         assert "does not open the newest backup" in capsys.readouterr().err
+
+
+@pytest.mark.release
+def test_schedule_without_repositories_gets_the_current_passphrase_too(changed, monkeypatch):
+    (changed / "volumes/rows").rmdir()
+    monkeypatch.setenv(files.PASSPHRASE, "current")
+    monkeypatch.setenv(passphrases.OLD_PASSPHRASE, "secret")
+    origin = read("--from", changed, *EARLIER).origin
+    assert (origin.source, origin.passphrase) == (None, "current")
+
+
+@pytest.mark.release
+def test_earlier_passphrase_is_asked_for_if_the_later_files_are_gone(place, monkeypatch):
+    subprocess.run(
+        [tool("restic"), "init", "--quiet", "--no-cache", "--repo", place / "volumes/rows"],
+        env={"RESTIC_PASSWORD": "current"},
+        check=True,
+        capture_output=True,
+    )
+    monkeypatch.setenv(files.PASSPHRASE, "current")
+    monkeypatch.setattr(passphrases, "has_terminal", lambda: True)
+    monkeypatch.setattr(passphrases, "read_secret", {"earlier passphrase": "secret"}.get)
+    assert read("--from", place).origin.source.credentials.passphrase == "current"

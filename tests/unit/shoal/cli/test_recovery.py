@@ -29,6 +29,7 @@ class Manager:
     """The app shop, whose service with the volume gets ready only once the others run."""
 
     url = "m1"
+    definition = LaterDefinition(defined_at=START)
 
     def __init__(self, *, crashes=False, refusal=None, floating_ip=""):
         self._refusal, self._floating_ip = refusal, floating_ip
@@ -46,7 +47,7 @@ class Manager:
         if kind is LaterDefinition:
             if self._refusal is not None and body.app == "shop":
                 raise self._refusal
-            return LaterDefinition(defined_at=START)
+            return self.definition
         return LostDataRestore(restore=await self.get(body.app, RestoreStatus))
 
     async def get(self, path, kind):
@@ -120,6 +121,15 @@ def test_app_without_its_newer_definition_is_not_started_and_fails_the_command(r
     assert not manager.is_started
     assert not manager.has_taken_over
     assert "App shop was deployed or changed after this backup" in capsys.readouterr().out
+
+
+def test_app_that_runs_an_outdated_definition_prevents_the_take_over(capsys):
+    manager = Manager()
+    manager.definition = LaterDefinition(obstacles=("App shop is already in use.",))
+    with pytest.raises(FailedPrecondition, match="not all apps run"):
+        recover(manager, takes_over=True)
+    assert not manager.has_taken_over
+    assert "Not working yet:\n- App shop is already in use." in capsys.readouterr().out
 
 
 def test_advice_keeps_the_dns_of_a_floating_ip_and_names_webhooks(capsys):
