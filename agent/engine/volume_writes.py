@@ -42,7 +42,7 @@ _CHANGES = inotify.CREATE | inotify.MODIFY | inotify.MOVED_TO
 _NETWORK_FILES = ("/etc/hostname", "/etc/hosts", "/etc/resolv.conf")
 _SAVE_FLAG = re.compile(r"""--save[\s="']+\d""")
 _SAVE_SETTING = re.compile(r"""^\s*(save\s+["']?\d|include\s)""", re.IGNORECASE | re.MULTILINE)
-_CONFIG_FILE = re.compile(r"""[^\s"']+\.conf\b""")
+_CONFIG_FILE = re.compile(r"""[^\s"']+\.conf\b|(?<=-server )[./][^\s"';]+""")
 _MAX_CONFIG_BYTES = 1 << 20
 
 

@@ -194,3 +194,11 @@ def test_only_data_paths_of_an_apps_task_are_watched(task) -> None:
     cache = replace(record.mounts[0], destination="/var/cache/app")
     for change in ({"owner": ""}, {"config": ContainerConfig()}, {"mounts": (cache,)}):
         assert writes.paths_to_watch(replace(record, **change)) == []
+
+
+@pytest.mark.parametrize(("config", "counts"), [("save 60 1\n", True), ("port 1\n", False)])
+async def test_configuration_of_redis_may_have_any_name(task, tmp_path, config, counts) -> None:
+    write(tmp_path / "redis_config", config)
+    task.runs("docker-entrypoint.sh", "redis-server", str(tmp_path / "redis_config"))
+    write(task.data / "dump.rdb")
+    assert await task.is_written() is counts
