@@ -103,10 +103,9 @@ class ServiceGroup:
         needed = service.step.new_storage
         steps = {name: other.step for name, other in self.services.items()} if needed else {}
         for name, step in steps.items():
-            lost = step.lost_storage | self._storage_of_rollback(step)
-            if lost.isdisjoint(needed) or self._awaits_promotion(name):
+            if self._lost_storage(step).isdisjoint(needed) or self._awaits_promotion(name):
                 continue
-            if service.step.spec.name in with_dependencies(steps, [name]):
+            if service.step.spec.name in with_dependencies(steps, [name], self._lost_storage):
                 continue  # the scheduler keeps two that swap their volumes apart
             giver = self.services[name]
             if giver.progress.failed:
@@ -117,12 +116,13 @@ class ServiceGroup:
                 return True
         return False
 
-    def _storage_of_rollback(self, step: ServiceStep) -> set[Storage]:
-        """Return what the rollback of an earlier deploy's update gives back, or has given."""
+    def _lost_storage(self, step: ServiceStep) -> set[Storage]:
+        """Return what a step gives up, also if an earlier update's rollback gives it back."""
         if (present := self._view.service_named(step.spec.name)) is None:
-            return set()
+            return step.lost_storage
         working = earlier_working_spec(self._view, present) or present.spec
-        return set(data_mounts(working).values()).difference(data_mounts(step.spec).values())
+        regained = set(data_mounts(working).values())
+        return step.lost_storage | regained.difference(data_mounts(step.spec).values())
 
     def _give_up_failed_hold(self) -> None:
         """Once a held service has failed, skip what waits for it and undo its dependencies."""

@@ -1,6 +1,6 @@
 """What a preview or a held canary changes in production before its promotion. Pure."""
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -13,10 +13,14 @@ from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import is_job
-from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 
-def with_dependencies(steps: Mapping[str, ServiceStep], names: Iterable[str]) -> set[str]:
+def with_dependencies(
+    steps: Mapping[str, ServiceStep],
+    names: Iterable[str],
+    lost: Callable[[ServiceStep], set[Storage]] = lambda step: step.lost_storage,
+) -> set[str]:
     """Return these services and all that they depend on, or get data from."""
     found: set[str] = set()
     waiting = list(names)
@@ -25,9 +29,7 @@ def with_dependencies(steps: Mapping[str, ServiceStep], names: Iterable[str]) ->
             found.add(name)
             waiting += [other.service for other in steps[name].depends_on]
             if needed := steps[name].new_storage:
-                waiting += (
-                    n for n, s in steps.items() if not s.lost_storage.isdisjoint(needed)
-                )
+                waiting += (n for n, s in steps.items() if not lost(s).isdisjoint(needed))
     return found
 
 

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.test_risks import database, mount
@@ -56,3 +58,30 @@ async def test_service_gets_no_volume_whose_last_user_is_rolled_back(shop: AppCl
     await asyncio.sleep(600)
     assert max(writers) == writers[-1] == 1
     assert not shop.service("a").spec.task_template.container_spec.mounts
+
+
+@pytest.mark.release
+@simulated
+async def test_swap_ends_while_an_earlier_deploy_rolls_both_back(shop: AppCluster) -> None:
+    def both(image: str, **volumes: str) -> dict:
+        services = {name: {"image": image} for name in "ab"}
+        for name, source in volumes.items():
+            services[name]["volumes"] = [mount(source)]
+        return project(**services) | {"volumes": {"one": {}, "two": {}}}
+
+    await shop.deploy(both("web", a="one", b="two"))
+    shared = []
+
+    def look(_events):
+        running = (t for t in shop.memory.tasks() if t.status.state is TaskState.RUNNING)
+        used = [m.source for task in running for m in task.spec.container_spec.mounts]
+        shared.append(len(used) > len(set(used)))
+
+    shop.memory.listen(look)
+    first = shop.start(shop.deploy(both("crash")))
+    await asyncio.sleep(0.5)
+    first.cancel()
+    async with asyncio.timeout(900):
+        verdict = await shop.deploy(both("web", a="two", b="one"))
+    assert verdict.succeeded, verdict
+    assert not any(shared)
