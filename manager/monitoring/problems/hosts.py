@@ -11,7 +11,7 @@ from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import Quorum, is_lost
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.volume_backups import recovery_of
-from manager.monitoring.problems.volumes import volume_actions
+from manager.monitoring.problems.volumes import starting_empty, volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.view import View, contact_address_of, has_mesh
@@ -88,6 +88,7 @@ def lost_host(
         actions=(
             *(() if node.left else (bring_back(view, node),)),
             *restores,
+            *(action for trouble in troubles for action in starting_empty(view, trouble.task)),
             *((anew,) if node.state is NodeState.DOWN and not node.left else ()),
             remove,
         ),

@@ -7,6 +7,7 @@ from shlex import join
 
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.path_pins import leave_command, pins_of
 from manager.orchestration.scheduler.replicated_volumes import replicated
 from manager.orchestration.scheduler.volume_advice import KeptCopy
@@ -39,8 +40,11 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if not required or replicated(view, required):  # those have a problem of their own
         return
     advice = hosts.advice(task, required)
+    paths = pinning_paths(view, view.service(task.service_id))
+    titles = {name: f"{path} of {task.service_spec.name}" for path, name in paths.items()}
+    volumes = listed([titles.get(name, name) for name in required])
     if advice.move:
-        yield Action(label=f"Move volume {listed(required)} with its data", command=advice.move)
+        yield Action(label=f"Move volume {volumes} with its data", command=advice.move)
     if advice.rejoin:
         return  # the problem offers to activate the node
     if advice.binds:
@@ -49,7 +53,7 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     if advice.kept:
         yield return_to(advice.kept)
     if advice.restore:
-        label = f"Restore volume {listed(required)} from a {'newer ' * bool(advice.kept)}backup"
+        label = f"Restore volume {volumes} from a {'newer ' * bool(advice.kept)}backup"
         yield Action(label=label, command=advice.restore)
     label = _REPLACE_MEMBER if advice.is_member else START_EMPTY
     yield Action(label=label, command=advice.abandon)
@@ -58,6 +62,17 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
 def return_to(copy: KeptCopy) -> Action:
     label = f"Return to {copy.title}, without the changes since then"
     return Action(label=label, command=copy.command)
+
+
+def starting_empty(view: View, task: Task | None) -> Iterator[Action]:
+    """Yield the last resort for a task that an anonymous volume pins, for its node's problem.
+
+    The user may not know of that volume, or need its data.
+    """
+    if task is not None and pinning_paths(view, view.service(task.service_id)):
+        label = f"Start {task.service_spec.name} elsewhere with empty volumes, without its data"
+        last_resort = (a for a in volume_actions(view, task) if a.label == START_EMPTY)
+        yield from (Action(label=label, command=action.command) for action in last_resort)
 
 
 def left_behind(view: View, facts: Facts) -> Iterator[Problem]:

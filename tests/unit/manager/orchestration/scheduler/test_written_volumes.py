@@ -8,6 +8,9 @@ from msgspec.structs import replace
 from manager.api.live.drain_forecast import drain_forecast
 from manager.backup import volume_moves
 from manager.monitoring.node_ties import NodeTies
+from manager.monitoring.problems.diagnosis import diagnose
+from manager.monitoring.problems.facts import Facts
+from manager.monitoring.problems.service_state import standing_of
 from manager.monitoring.problems.volumes import START_EMPTY, volume_actions
 from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import (
@@ -72,6 +75,18 @@ def test_task_waits_for_the_node_with_its_written_volume(shop: Shop, change) -> 
     shop.set_node("n2")
     assert shop.places() == ["n2"]
     assert (shop.claimed(), shop.outdated()) == ({"n2": ["a1", "a2"]}, {})
+
+
+def test_problem_of_the_lost_node_has_the_command_to_start_empty(shop: Shop) -> None:
+    shop.without("n2")
+    shop.wait(300)
+    standings = [standing_of(shop.tables, service) for service in shop.tables.services()]
+    problems = diagnose(shop.tables, standings, Facts(now=shop.now))
+    (lost,) = [problem for problem in problems if problem.id == "host/n2"]
+    commands = {action.label: action.command for action in lost.actions}
+    assert commands["Restore volume /db of db from a backup"] == "shoal volume restore a1 FILE"
+    start_empty = commands["Start db elsewhere with empty volumes, without its data"]
+    assert start_empty.endswith(f"--label-add {ABANDON_VOLUMES}=host-n2 db")
 
 
 def test_task_that_has_not_written_leaves_its_node() -> None:
