@@ -27,7 +27,10 @@ _APP = re.compile(r"\w[\w.-]{0,199}")
 
 
 def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Group:
-    """Store which apps the schedule covers. Their backups and the cluster's are due now."""
+    """Store which apps the schedule covers. Their backups are due now.
+
+    The cluster's is due only after a change: each one pushes an earlier file out.
+    """
     check_selection(selection)
     if view.keyed(BackupSchedule, SCHEDULED) is None:
         raise FailedPrecondition(
@@ -43,7 +46,9 @@ def select_volumes(view: View, selection: VolumeSelection, now: datetime) -> Gro
         retention=selection.retention,
         round=1 + (before.round if before else max(served, default=0)),
     )
-    return Group((put(view, schedule), *protection_changed(view, now)), "volumes scheduled")
+    is_same = before and (before.apps, before.retention) == (schedule.apps, schedule.retention)
+    changed = () if is_same else protection_changed(view, now)
+    return Group((put(view, schedule), *changed), "volumes scheduled")
 
 
 def check_selection(selection: VolumeSelection) -> None:

@@ -17,6 +17,7 @@ SPEC = SCHEDULE.spec
     ("change", "is_due"),
     [
         (lambda view: select_volumes(view, VolumeSelection(apps=("shop",)), at(0)), True),
+        (lambda view: select_volumes(view, VolumeSelection(), at(0)), False),
         (lambda view: deselect_volumes(view, at(0)), True),
         (lambda view: retime(view, replace(SPEC, cron="@hourly"), at(0)), True),
         (lambda view: retime(view, replace(SPEC, keep=9), at(0)), True),
