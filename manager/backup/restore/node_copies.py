@@ -45,7 +45,7 @@ def copies_of(view: View, record: Recreation) -> list[NodeCopy]:
 
 
 def with_snapshots(
-    view: View, record: Recreation, app: str, saved: Iterable[Saved]
+    view: View, record: Recreation, app: str, saved: Sequence[Saved]
 ) -> Recreation:
     """Choose the snapshots of an app's copies, also for nodes that joined after the backup.
 

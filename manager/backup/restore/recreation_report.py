@@ -208,7 +208,7 @@ def _about_reviews(view: View, record: Recreation) -> Iterator[str]:
         ):
             yield (
                 f"No backup has review app {review.own_name}. Run `{deploy}` in the project of"
-                f" {review.app}, or remove it with `shoal app rm {review.own_name}`."
+                f" {review.app}, or delete it with `shoal app rm {review.own_name}`."
             )
 
 
