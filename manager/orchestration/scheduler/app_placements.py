@@ -7,11 +7,11 @@ from msgspec.structs import replace
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_claims import (
-    has_started,
     is_abandoned,
     meets_constraints,
 )
 from manager.view import View
+from manager.volume_writers import has_started
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update

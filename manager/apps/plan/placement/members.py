@@ -11,11 +11,11 @@ from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.slots import compare_specs, creation_order
 from manager.orchestration.scheduler.app_nodes import live_tasks
 from manager.orchestration.scheduler.volume_claims import (
-    has_started,
     is_abandoned,
     meets_constraints,
 )
 from manager.view import View
+from manager.volume_writers import has_started
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.host_paths import host_paths
