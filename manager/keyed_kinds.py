@@ -67,7 +67,7 @@ from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.reboots import RebootSchedule, RollingReboot
-from shoal.model.recreation import Recreation
+from shoal.model.recreation import RecoveryProgress, Recreation
 from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
@@ -228,6 +228,7 @@ KINDS = (
     Kind(ImageVerification, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(TakenOver, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(Recreation, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
+    Kind(RecoveryProgress, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
     Kind(RollingReboot, Owner.CLUSTER, Lifetime.CUSTOM),  # queue
     Kind(RebootSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # schedule
     Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled

@@ -17,6 +17,7 @@ from manager.backup.restore import recreation_steps
 from manager.backup.restore.later_definitions import LaterDefinitions
 from manager.backup.restore.new_source import reading_from
 from manager.backup.restore.node_copies import with_snapshots
+from manager.backup.restore.progress import noting
 from manager.backup.restore.recreation_report import recreation_status
 from manager.backup.schedule import check_destination
 from manager.backup.volumes.restore_plan import check_request
@@ -24,11 +25,12 @@ from manager.backup.volumes.restore_requests import restore_status, start_restor
 from manager.backup.volumes.selection import check_app_name
 from manager.images.hosts import ImageHosts
 from manager.images.transfer import ImageTransfer
+from manager.store.draft import Draft
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_backups import RestoreRequest
-from shoal.model.changes import Change, Group, Update
+from shoal.model.changes import Change, Group
 from shoal.model.formats.wording import utc_text
 from shoal.model.recreation import (
     RECREATED,
@@ -115,10 +117,10 @@ class RecreationHandlers:
         saved = await self._storages.saved(app, None)
 
         def decide() -> tuple[Group, LostDataRestore]:
-            view, before = self._memory, self._record()
+            view, record = Draft(self._memory), self._record()
             own = recreation_steps.own_snapshots(view, saved)
-            record = with_snapshots(view, before, app, own)
-            noted = (Update(record),) if record != before else ()
+            noted = tuple(noting(view, with_snapshots(view, record, app, own)))
+            view.apply(noted)
             planned = recreation_steps.plan_lost_data(view, record, app, saved)
             if not planned.volumes:
                 return Group(noted, "backups found"), LostDataRestore(

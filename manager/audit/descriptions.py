@@ -65,7 +65,7 @@ from shoal.model.objects import (
 )
 from shoal.model.rebalancing import RebalancedServices
 from shoal.model.reboots import RebootSchedule, RollingReboot
-from shoal.model.recreation import Recreation
+from shoal.model.recreation import RecoveryProgress, Recreation
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import RestoreTestRecord
@@ -107,7 +107,7 @@ _NOT_LOGGED = (
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
     *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
-    *(GitBranch, GitLog),
+    *(GitBranch, GitLog, RecoveryProgress),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

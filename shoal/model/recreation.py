@@ -55,11 +55,6 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
             and those of review apps that must be built again.
         replicated: the volumes that had two copies.
         excluded: the volumes that begin empty, because a label keeps them out of the backups.
-        copies: the volumes of global services that the backups may have.
-        unsaved: describes the volumes of global services that have no backup, and begin empty.
-        replacing: the apps that are getting a newer definition, each with the names of the
-            services that a user had stopped.
-        replaced: the apps that have got it, or that a user has chosen to run without it.
     """
 
     table = "recreation"
@@ -72,6 +67,20 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
     without_data: tuple[str, ...] = ()
     replicated: tuple[str, ...] = ()
     excluded: tuple[str, ...] = ()
+
+
+class RecoveryProgress(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """How far global services and later definitions are restored; keyed by `RECREATED`.
+
+    Attributes:
+        copies: the volumes of global services that the backups may have.
+        unsaved: describes the volumes of global services that have no backup, and begin empty.
+        replacing: the apps that are getting a newer definition, each with the names of the
+            services that a user had stopped.
+        replaced: the apps that have got it, or that a user has chosen to run without it.
+    """
+
+    table = "recovery-progress"
     copies: tuple[NodeCopy, ...] = ()
     unsaved: tuple[str, ...] = ()
     replacing: Mapping[str, tuple[str, ...]] = field(default_factory=dict)

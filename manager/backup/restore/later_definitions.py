@@ -18,6 +18,7 @@ from manager.backup.apps.definition import AppDefinition, decoded, read_definiti
 from manager.backup.apps.recovery import load_missing_images, store_secrets
 from manager.backup.images.nodes import NodeImages
 from manager.backup.restore import replaced_apps
+from manager.backup.restore.progress import progress_in
 from manager.backup.restore.recreation_steps import changed_apps, later_apps, record_in
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.repositories import Repositories
@@ -99,7 +100,7 @@ class LaterDefinitions:
         )
         if snapshot.time > (record.at or snapshot.time):
             return None
-        may_stay = bool(view.services_of_app(app)) and app not in record.replacing
+        may_stay = bool(view.services_of_app(app)) and app not in progress_in(view).replacing
         if may_stay and snapshot.time <= record.backup_taken_at:
             return None
         definition = decoded(await repository.read_definition(snapshot), app)
@@ -111,7 +112,7 @@ class LaterDefinitions:
 
     async def bring_back(self, app: str) -> LaterDefinition:
         view, record = self._view, record_in(self._view)
-        if app in record.replaced:
+        if app in progress_in(view).replaced:
             return LaterDefinition()
         if replaced_apps.is_deployed_by_user(view, record, app):
             return await self._keep(app)
@@ -143,7 +144,7 @@ class LaterDefinitions:
         )
 
     async def _keep(self, app: str) -> LaterDefinition:
-        await self._write(lambda: replaced_apps.keeping(record_in(self._view), app))
+        await self._write(lambda: replaced_apps.keeping(self._view, app))
         return LaterDefinition()
 
     async def _deploy(self, definition: AppDefinition, request_id: str) -> None:

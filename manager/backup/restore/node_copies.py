@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from manager.backup.restore.progress import progress_in
 from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.restore_targets import placed
@@ -18,7 +19,7 @@ from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, is_stopped
 from shoal.model.defaults import is_global
 from shoal.model.objects import Node, Service
-from shoal.model.recreation import NodeCopy, Recreation
+from shoal.model.recreation import NodeCopy, RecoveryProgress, Recreation
 from shoal.model.volume_backups import AppRestore, RestoredVolume
 from shoal.model.volumes.local_volumes import local_volumes
 from shoal.model.volumes.locations import VolumeClaim
@@ -30,8 +31,8 @@ def global_users(view: View, volume: str) -> list[Service]:
     return [s for s in users if is_global(s.spec) and volume in local_volumes(s.spec)]
 
 
-def copies_of(view: View, record: Recreation) -> list[NodeCopy]:
-    """Return the record's copies, with the progress of the apps' last restores."""
+def copies_of(view: View) -> list[NodeCopy]:
+    """Return the recorded copies, with the progress of the apps' last restores."""
     done = {
         volume.snapshot: volume.node_id
         for restore in view.all_keyed(AppRestore)
@@ -40,20 +41,20 @@ def copies_of(view: View, record: Recreation) -> list[NodeCopy]:
     }
     return [
         replace(copy, restored_on=copy.restored_on or done.get(copy.snapshot, ""))
-        for copy in record.copies
+        for copy in progress_in(view).copies
     ]
 
 
 def with_snapshots(
     view: View, record: Recreation, app: str, saved: Sequence[Saved]
-) -> Recreation:
+) -> RecoveryProgress:
     """Choose the snapshots of an app's copies, also for nodes that joined after the backup.
 
     A copy without one begins empty, unless the schedule should have saved its volume.
     """
     usable = up_to(saved, record.at)
     found = {(s.repository, s.copy[1:]): s for s in newest_of_each(usable) if s.copy[:1] == "@"}
-    copies = copies_of(view, record)
+    copies = copies_of(view)
     known = {(copy.volume, copy.hostname) for copy in copies}
     copies += (
         NodeCopy(app=app, volume=volume, hostname=hostname)
@@ -64,7 +65,7 @@ def with_snapshots(
     )
     schedule = schedule_of(view)
     is_covered = schedule is not None and schedule.covers(app)
-    kept, unsaved = list[NodeCopy](), set(record.unsaved)
+    kept, unsaved = list[NodeCopy](), set(progress_in(view).unsaved)
     for copy in copies:
         if copy.app != app or copy.restored_on:
             kept.append(copy)
@@ -74,19 +75,19 @@ def with_snapshots(
             kept.append(replace(copy, snapshot=""))
         else:
             unsaved.add(copy.description)
-    return replace(record, copies=tuple(kept), unsaved=tuple(sorted(unsaved)))
+    return replace(progress_in(view), copies=tuple(kept), unsaved=tuple(sorted(unsaved)))
 
 
 def _claims(view: View, volume: str) -> list[VolumeClaim]:
     return [claim for claim in view.all_keyed(VolumeClaim) if claim.volume == volume]
 
 
-def awaited_copies(view: View, record: Recreation) -> dict[NodeCopy, Node | None]:
+def awaited_copies(view: View, copies: Sequence[NodeCopy]) -> dict[NodeCopy, Node | None]:
     """Return the missing copies of stopped services, each with its node if one is left.
 
     A node with the old one's name comes first.
     """
-    copies, awaited = copies_of(view, record), dict[NodeCopy, Node | None]()
+    awaited = dict[NodeCopy, Node | None]()
     for volume in sorted({copy.volume for copy in copies}):
         users = global_users(view, volume)
         if not users or not all(is_stopped(view, service) for service in users):
@@ -108,20 +109,20 @@ def awaited_copies(view: View, record: Recreation) -> dict[NodeCopy, Node | None
     return awaited
 
 
-def lacking_volumes(view: View, record: Recreation) -> dict[str, str]:
+def lacking_volumes(view: View) -> dict[str, str]:
     """Return the app of each volume whose services must not start yet."""
-    restored = {copy.volume for copy in copies_of(view, record) if copy.restored_on}
+    restored = {copy.volume for copy in copies_of(view) if copy.restored_on}
     return {
         copy.volume: copy.app
-        for copy, node in awaited_copies(view, record).items()
+        for copy, node in awaited_copies(view, copies_of(view)).items()
         if node is not None or not (copy.volume in restored or _claims(view, copy.volume))
     }
 
 
-def left_over(view: View, record: Recreation) -> Iterator[NodeCopy]:
+def left_over(view: View) -> Iterator[NodeCopy]:
     """Yield the copies that are in the backups, and that their services run without."""
-    lacking = lacking_volumes(view, record)
-    for copy in copies_of(view, record):
+    lacking = lacking_volumes(view)
+    for copy in copies_of(view):
         if copy.snapshot and not copy.restored_on and copy.volume not in lacking:
             yield copy
 
@@ -139,9 +140,8 @@ def plan_copies(
         NodeCopy(app=app, volume=other.volume, hostname="", restored_on=other.node_id)
         for other in others
     )
-    record = replace(record, copies=(*record.copies, *given))
     pairs, left_out = list[tuple[Saved, AppVolume]](), list[str]()
-    for copy, node in awaited_copies(view, record).items():
+    for copy, node in awaited_copies(view, [*copies_of(view), *given]).items():
         if copy.app != app or node is None:
             continue
         if (entry := snapshots.get(copy.snapshot)) is None:

@@ -8,6 +8,7 @@ from manager.apps.specs.readiness import NO_NODE, readiness_of, trouble_of
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.restore.node_copies import global_users, lacking_volumes, left_over
 from manager.backup.restore.old_nodes import is_old
+from manager.backup.restore.progress import progress_in
 from manager.backup.restore.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import all_volumes, written_host_paths
@@ -48,7 +49,7 @@ def recreation_status(
     stored, failure = stored_digests(view), view.keyed(ImageRecoveryFailure, SCHEDULED)
     coming = {image.owner for image in images if image.digest in stored}
     restoring = {restore.app for restore in view.all_keyed(AppRestore) if not restore.has_ended}
-    restoring |= set(lacking_volumes(view, record).values())
+    restoring |= set(lacking_volumes(view).values())
     plain = _without_second_copy(view, record)
     replicates = len(list(view.nodes())) >= COPIES and awaits_take_over(view)
     lacked = _images_of_idle_services(view)
@@ -162,12 +163,12 @@ def _obstacles(view: View, record: Recreation, without_image: list[str]) -> Iter
         yield f"These volumes lack their data: {', '.join(sorted(lost))}."
     yield from _about_stopped(view, record)
     if awaits_take_over(view):
-        yield from _about_left_over(view, record)
+        yield from _about_left_over(view)
 
 
 def _about_stopped(view: View, record: Recreation) -> Iterator[str]:
     reasons = dict.fromkeys(record.without_data, "its volumes are named after the old nodes")
-    for volume in {*lacking_volumes(view, record), *(v.volume for v in awaited_volumes(view))}:
+    for volume in {*lacking_volumes(view), *(v.volume for v in awaited_volumes(view))}:
         why = f"its volume {volume} is not restored on the nodes that can run it"
         reasons |= {s.id: why for s in global_users(view, volume) if s.id in record.held}
     for identity, why in reasons.items():
@@ -182,8 +183,8 @@ def _about_stopped(view: View, record: Recreation) -> Iterator[str]:
             )
 
 
-def _about_left_over(view: View, record: Recreation) -> Iterator[str]:
-    for copy in left_over(view, record):
+def _about_left_over(view: View) -> Iterator[str]:
+    for copy in left_over(view):
         yield (
             f"Volume {copy.description} is only in the backups: it needs a node that has no"
             f" other copy. To restore it, run `shoal app stop {copy.app}`, add a node, repeat"
@@ -243,8 +244,8 @@ def _about_data(view: View, record: Recreation, plain: list[str]) -> Iterator[st
     if record.excluded:
         names = first_names(record.excluded, _NAMED)
         yield f"These volumes began empty, because backups exclude them: {names}."
-    if record.unsaved:
-        names = first_names(record.unsaved, _NAMED)
+    if unsaved := progress_in(view).unsaved:
+        names = first_names(unsaved, _NAMED)
         yield f"These volumes of global services began empty, as no backup has them: {names}."
     has_volumes = any(not volume.is_excluded for volume in all_volumes(view))
     if has_volumes and not view.all_keyed(VolumeSchedule):

@@ -15,6 +15,7 @@ from manager.backup.restore.node_copies import (
     plan_copies,
 )
 from manager.backup.restore.old_nodes import former_name, is_old
+from manager.backup.restore.progress import noting, progress_in
 from manager.backup.volumes.catalog import Saved, up_to
 from manager.backup.volumes.coverage import AppVolume, all_volumes, volumes_of_app
 from manager.backup.volumes.restore_plan import Restoration, plan_restore
@@ -54,7 +55,7 @@ def starting(
 ) -> Iterator[Change]:
     """Start the held services. One that a user has changed since is left as it is."""
     held = {}
-    lacking = {*lacking_volumes(view, record), *(v.volume for v in awaited_volumes(view))}
+    lacking = {*lacking_volumes(view), *(v.volume for v in awaited_volumes(view))}
     waiting = {service.id for volume in lacking for service in global_users(view, volume)}
     for service in view.services():
         if (version := record.held.get(service.id)) is None:
@@ -67,8 +68,9 @@ def starting(
         elif stop and (stop.spec_version, stop.updated_at) == (version, record.created_at):
             yield Delete(stop)
             yield Update(replace(service, update_status=None, updated_at=now))
-    if (after := replace(record, held=held, copies=tuple(copies_of(view, record)))) != record:
-        yield Update(replace(after, updated_at=now))
+    if held != record.held:
+        yield Update(replace(record, held=held, updated_at=now))
+    yield from noting(view, replace(progress_in(view), copies=tuple(copies_of(view))))
 
 
 def awaited_volumes(view: View) -> list[AppVolume]:
@@ -88,7 +90,9 @@ def later_apps(
 ) -> tuple[str, ...]:
     """Return the apps that the cluster lacks, because they were deployed after its backup."""
     return tuple(
-        app for app in _defined_later(record, definitions) if not view.services_of_app(app)
+        app
+        for app in _defined_later(view, record, definitions)
+        if not view.services_of_app(app)
     )
 
 
@@ -97,14 +101,16 @@ def changed_apps(
 ) -> tuple[str, ...]:
     """Return the apps whose volumes may have the data of a later release than they have."""
     return tuple(
-        app for app in _defined_later(record, definitions) if view.services_of_app(app)
+        app for app in _defined_later(view, record, definitions) if view.services_of_app(app)
     )
 
 
-def _defined_later(record: Recreation, definitions: Sequence[Snapshot]) -> list[str]:
+def _defined_later(
+    view: View, record: Recreation, definitions: Sequence[Snapshot]
+) -> list[str]:
     start, end = record.backup_taken_at, min(record.at or record.created_at, record.created_at)
     apps = {s.tags.get("app", "") for s in definitions if start < s.time <= end}
-    return sorted(apps - {"", *record.replaced})
+    return sorted(apps - {"", *progress_in(view).replaced})
 
 
 def plan_lost_data(

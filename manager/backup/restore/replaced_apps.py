@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.backup.apps.definition import AppDefinition, DefinedVolume, digest_of
 from manager.backup.restore.node_copies import global_users
 from manager.backup.restore.old_nodes import former_name, is_old, old_id, old_name
+from manager.backup.restore.progress import noting, progress_in
 from manager.backup.volumes.catalog import Saved
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.store.keyed_changes import put
@@ -19,7 +20,7 @@ from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_global
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service
-from shoal.model.recreation import NodeCopy, Recreation
+from shoal.model.recreation import NodeCopy, RecoveryProgress, Recreation
 from shoal.model.rollouts import AppRollout
 from shoal.model.volumes.local_volumes import is_named_by_node, local_volumes, volumes_of_slot
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim, claim_name
@@ -56,13 +57,14 @@ def is_in_use(view: View, record: Recreation, app: str) -> bool:
     return is_deployed or has_run or not all(is_old(claim.node_id) for claim in claims)
 
 
-def keeping(record: Recreation, app: str) -> Iterator[Change]:
-    yield Update(_settled(record, app))
+def keeping(view: View, app: str) -> Iterator[Change]:
+    return noting(view, _settled(view, app))
 
 
-def _settled(record: Recreation, app: str) -> Recreation:
-    replacing = {other: names for other, names in record.replacing.items() if other != app}
-    return replace(record, replacing=replacing, replaced=(*record.replaced, app))
+def _settled(view: View, app: str) -> RecoveryProgress:
+    progress = progress_in(view)
+    replacing = {other: names for other, names in progress.replacing.items() if other != app}
+    return replace(progress, replacing=replacing, replaced=(*progress.replaced, app))
 
 
 def removing(view: View, record: Recreation, app: str) -> Iterator[Change]:
@@ -70,7 +72,10 @@ def removing(view: View, record: Recreation, app: str) -> Iterator[Change]:
     services = view.services_of_app(app)
     by_us = {*record.held, *record.without_data}
     stopped = (s.spec.name for s in services if is_stopped(view, s) and s.id not in by_us)
-    yield Update(replace(record, replacing={app: tuple(stopped), **record.replacing}))
+    progress = progress_in(view)
+    yield from noting(
+        view, replace(progress, replacing={app: tuple(stopped), **progress.replacing})
+    )
     for service in services:
         yield Delete(service)
         if (anonymous := view.keyed(AnonymousVolumes, service.id)) is not None:
@@ -102,7 +107,7 @@ def awaiting_data(
     for name in sorted({name for version in versions for name in version.services}):
         former = view.all_keyed(VolumeClaim, name)
         yield from (Delete(c) for c in former if is_old(c.node_id) and c.id not in claims)
-    ours = [s for s in services if s.spec.name not in record.replacing.get(app, ())]
+    ours = [s for s in services if s.spec.name not in progress_in(view).replacing.get(app, ())]
     for service in ours:
         if (stop := view.keyed(ServiceStop, service.id)) is not None:
             yield Update(replace(stop, updated_at=record.created_at))
@@ -114,16 +119,17 @@ def awaiting_data(
         if volume.copy.startswith("@") and global_users(view, volume.name)
         if (volume.name, volume.copy[1:]) not in claimed
     )
+    others = (copy for copy in progress_in(view).copies if copy.app != app)
+    yield from noting(view, replace(_settled(view, app), copies=(*others, *copies)))
     excluded = (volume.name for volume in definition.volumes if volume.is_excluded)
     yield Update(
         replace(
-            _settled(record, app),
+            record,
             held={
                 **record.held,
                 **{s.id: s.spec_version for s in ours if s.id not in per_node},
             },
             without_data=(*record.without_data, *per_node),
-            copies=(*(copy for copy in record.copies if copy.app != app), *copies),
             replicated=tuple(
                 sorted({*record.replicated, *(v.name for v in needed if v.is_replicated)})
             ),

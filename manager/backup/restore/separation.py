@@ -13,7 +13,8 @@ from manager.backup.images.status import images_of
 from manager.backup.restore import anonymous_volumes
 from manager.backup.restore.node_copies import global_users
 from manager.backup.restore.old_nodes import old_id, old_name
-from manager.backup.volumes.coverage import all_volumes, is_anonymous_excluded
+from manager.backup.restore.progress import noting, progress_in
+from manager.backup.volumes.coverage import AppVolume, all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import shared_plugins
 from manager.view import View, adopted_volumes, is_stopped
@@ -35,7 +36,7 @@ from shoal.model.mesh import MeshMember, MeshSettings
 from shoal.model.objects import JobStatus, KeyedObject, Service, TaskStatus
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.reboots import RollingReboot
-from shoal.model.recreation import RECREATED, NodeCopy, Recreation
+from shoal.model.recreation import RECREATED, NodeCopy, RecoveryProgress, Recreation
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.shoal_labels import AT_UPDATES
@@ -56,7 +57,7 @@ _OF_THE_OLD_CLUSTER: tuple[type[KeyedObject], ...] = (
     *(MeshSettings, MeshMember, NodeAddresses, ConstraintWaivers, Alert, OneOff),
     *(OutdatedCopy, DiscardedCopy, ReplicatedVolume, VolumeRequest, VolumeHold),
     *(AppRestore, ImageRecoveryFailure, PendingTakeOver, Recreation, RollingReboot),
-    *(DnsAddresses, AlertTimers),
+    *(DnsAddresses, AlertTimers, RecoveryProgress),
 )
 _ORPHANED = "its node belongs to the cluster from whose backup this one was created"
 
@@ -76,6 +77,7 @@ def steps(backup: View, record: Recreation) -> tuple[Step, ...]:
         lambda view: (Delete(r) for kind in _OF_THE_OLD_CLUSTER for r in view.all_keyed(kind)),
         _end_backups,
         _forget_review_branches,
+        lambda view: _note_copies(backup, view),
         lambda view: _hold_services(view, _completed(backup, view, record)),
     )
 
@@ -200,26 +202,37 @@ def _end_backups(view: View) -> Iterator[Change]:
             yield Update(replace(record, started_at=None, order=None))
 
 
-def _completed(backup: View, view: View, record: Recreation) -> Recreation:
-    """Add what only the backup knows, and choose the services to stop."""
+def _of_nodes(backup: View) -> list[AppVolume]:
     excluded = _excluded(backup)
-    running = [service for service in view.services() if not is_stopped(view, service)]
-    of_nodes = [v for v in all_volumes(backup) if not v.can_move and v.volume not in excluded]
-    per_node = {n for v in of_nodes if not global_users(view, v.volume) for n in v.services}
-    per_node |= {service.spec.name for service in running if _must_be_built(view, service)}
+    return [v for v in all_volumes(backup) if not v.can_move and v.volume not in excluded]
+
+
+def _note_copies(backup: View, view: View) -> Iterator[Change]:
+    """List the volumes of global services. One with a claim is restored for that."""
     claimed = {(claim.volume, claim.node_id) for claim in backup.all_keyed(VolumeClaim)}
     copies = tuple(
         NodeCopy(app=volume.app, volume=volume.volume, hostname=volume.hostname)
-        for volume in of_nodes
+        for volume in _of_nodes(backup)
         if global_users(view, volume.volume) and (volume.volume, volume.node_id) not in claimed
     )
     has_backups = bool(view.all_keyed(BackupSchedule))
     unsaved = [copy.description for copy in copies if not has_backups] + [
         f"{volume} of service {spec.name}"
-        for spec in (s.spec for s in running if s != proxy_service(view))
+        for spec in (s.spec for s in view.services() if s != proxy_service(view))
         if is_global(spec) and not app_of(spec.labels)
         for volume in local_volumes(spec)
     ]
+    progress = replace(progress_in(view), unsaved=tuple(sorted(unsaved)))
+    return noting(view, replace(progress, copies=copies if has_backups else ()))
+
+
+def _completed(backup: View, view: View, record: Recreation) -> Recreation:
+    """Add what only the backup knows, and choose the services to stop."""
+    excluded = _excluded(backup)
+    running = [service for service in view.services() if not is_stopped(view, service)]
+    of_nodes = _of_nodes(backup)
+    per_node = {n for v in of_nodes if not global_users(view, v.volume) for n in v.services}
+    per_node |= {service.spec.name for service in running if _must_be_built(view, service)}
     return replace(
         record,
         homes=tuple(sorted({volume.hostname for volume in all_volumes(backup)})),
@@ -240,8 +253,6 @@ def _completed(backup: View, view: View, record: Recreation) -> Recreation:
             if volume.name not in excluded
         ),
         excluded=tuple(sorted(excluded.values())),
-        copies=copies if has_backups else (),
-        unsaved=tuple(sorted(unsaved)),
     )
 
 

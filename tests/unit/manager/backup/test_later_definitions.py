@@ -24,6 +24,7 @@ from shoal.model.recreation import (
     LaterApps,
     LaterDefinition,
     LostDataRequest,
+    RecoveryProgress,
     Recreation,
     StartRequest,
 )
@@ -40,7 +41,7 @@ from tests.unit.manager.backup.defined_apps import (
 )
 from tests.unit.manager.backup.test_recreation import apply
 
-_OF_CLUSTER = (BackupSchedule, VolumeSchedule, Recreation, PendingTakeOver)
+_OF_CLUSTER = (BackupSchedule, VolumeSchedule, Recreation, RecoveryProgress, PendingTakeOver)
 _KINDS = [k.record for k in KINDS if k.owner in (Owner.APP, Owner.SERVICE, Owner.VOLUME)]
 WITH_QUEUE = SHOP.replace("volumes: {db", "volumes: {jobs: {}, db").replace(
     "services:", "services:\n  queue: {image: shop-queue, volumes: [jobs:/jobs]}"
