@@ -12,6 +12,7 @@ from manager.apps.specs.member_readiness import Presence, Presences, joining_tim
 from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import Trouble
 from manager.member_groups import groups_of_specs
+from manager.orchestration.orchestrator.unhealthy_members import record_of
 from manager.serving import is_on_down_node, is_unhealthy
 from manager.view import View
 from manager.volume_writers import has_started
@@ -21,8 +22,9 @@ from shoal.model.defaults import image_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
-from shoal.model.rollouts import Phase
+from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import TaskState
 
 PATIENCE = timedelta(seconds=60)
 """How long a member waits for one that is down, once nothing else is going on."""
@@ -58,7 +60,8 @@ class MemberTurns:
         self._majority = len(self._names) // 2 + 1
         self._presences = Presences(view)
         self._states: dict[str, Presence] = {}
-        self._were_up: set[str] = set()
+        stored = view.keyed(AppRollout, self._app)  # `shoal app restart` stores none
+        self._began_at = stored.created_at if stored and stored.is_running else clock.now()
         self._ailing: list[str] = []
         self._goes_together = False
         self._blocked_since: datetime | None = None
@@ -74,9 +77,8 @@ class MemberTurns:
             service.spec.name: self._presences.of(service, now) for service in found if service
         }
         absent = [name for name, state in self._states.items() if state is Presence.DOWN]
-        self._were_up |= self._states.keys() - absent
         # Another member's turn may have cost them their quorum, so they still take turns.
-        self._ailing = [n for n in absent if n in self._were_up and self._is_unhealthy(n)]
+        self._ailing = [name for name in absent if self._has_turned_unhealthy(name)]
         self.down = [name for name in absent if name not in self._ailing]
         running = self._states.keys() - self.down
         for name, service in self._steps.items():
@@ -98,10 +100,17 @@ class MemberTurns:
         steps = self._steps
         return [n for n in self._names if n in steps and steps[n].phase in _UNDER_WAY]
 
-    def _is_unhealthy(self, name: str) -> bool:
-        service = self._view.service_named(name)
-        tasks = self._view.tasks_of_service(service.id) if service is not None else ()
-        return any(task.wanted and is_unhealthy(task) for task in tasks)
+    def _has_turned_unhealthy(self, name: str) -> bool:
+        """Whether a member was healthy during the rollout, also under an earlier leader."""
+        view = self._view
+        if (service := view.service_named(name)) is None:
+            return False
+        records = (
+            record_of(view, task)
+            for task in view.tasks_of_service(service.id)
+            if task.wanted and task.status.state is TaskState.RUNNING and is_unhealthy(task)
+        )
+        return any(r is None or r.created_at > self._began_at for r in records)
 
     def _is_changed(self, name: str) -> bool:
         return name in self._steps and self._steps[name].step.action is not Action.KEEP

@@ -20,7 +20,7 @@ from manager.apps.commands.deployer import Deployer, UnconfirmedRisks
 from manager.apps.commands.removal import AppRemover
 from manager.apps.intents.kinds import Intent
 from manager.apps.status.history import history
-from manager.serving import kept_predecessor
+from manager.serving import is_unhealthy, kept_predecessor
 from manager.store import keys
 from manager.store.codec import RoutesRecord, encode
 from manager.store.kv import Put
@@ -39,7 +39,7 @@ from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
-from shoal.model.states import TaskState
+from shoal.model.states import STOPPED_UNHEALTHY, TaskState
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import Manager, running_manager
@@ -251,6 +251,10 @@ class AppCluster:
         for seconds, state in life:
             await asyncio.sleep(seconds)
             if (present := self.memory.task(task.id)) is None or present.ended:
+                return
+            if state is TaskState.SHUTDOWN and is_unhealthy(present):  # as an agent ends it
+                failed = TaskStatus(state=TaskState.FAILED, err=STOPPED_UNHEALTHY)
+                await self.report(task, failed)
                 return
             error = _ERRORS.get(state, "")
             if state is present.status.state is TaskState.STARTING:

@@ -26,6 +26,8 @@ from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.canary_cluster import report_abilities
 from tests.unit.manager.apps.placed_apps import app, service
 from tests.unit.manager.apps.test_members import CHECKED, KV, checked, members, releases
+from tests.unit.manager.apps.test_stop_and_start import restart, start, stop
+from tests.unit.manager.apps.test_stored_rollouts import changing_leaders
 
 WAIT = 78.5
 """Seconds: the default interval and timeout, the margin, and a node's grace period."""
@@ -259,3 +261,31 @@ async def test_mistyped_setting_is_no_reason_to_stop_all_members(shop: AppCluste
     shop.start_fault = lambda task: crash if "--typo" in str(task.spec) else None
     assert not (await shop.deploy(checked(command=["--typo"]))).succeeded
     assert "shoal app stop" not in shop.notices
+
+
+@pytest.mark.release
+@simulated
+async def test_new_leader_keeps_members_that_lost_their_quorum_in_an_update(shop: AppCluster):
+    await deploy(shop, checked(image="slow"))
+    others = {name: task_of(shop, name).id for name in KV[1:]}
+    deploying = shop.start(shop.deploy(checked(image="slow", release=2)))
+    await asyncio.sleep(10)
+    await report(shop, UNHEALTHY, *others)
+    async with changing_leaders(shop, 30):
+        await asyncio.sleep(40)
+        kept = {name: task_of(shop, name).id for name in others}
+        await report(shop, "", *others)
+        assert (await deploying).succeeded
+    assert kept == others
+
+
+@pytest.mark.release
+@simulated
+async def test_unhealthy_members_start_again_without_a_restart_policy(shop: AppCluster):
+    await deploy(shop, checked(deploy={"restart_policy": {"condition": "none"}}))
+    await report(shop, UNHEALTHY, *KV)
+    assert (await restart(shop)).succeeded
+    await report(shop, UNHEALTHY, *KV)
+    await stop(shop)
+    assert (await start(shop)).succeeded
+    assert not problems(shop)
