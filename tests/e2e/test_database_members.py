@@ -1,12 +1,13 @@
 """The dump of a cluster's member loads without its peers, and the restored service starts."""
 
 import json
+import shutil
 
 import pytest
 
 from tests.e2e import database_engines as engines
 from tests.e2e import database_images as images
-from tests.e2e.cluster import eventually
+from tests.e2e.cluster import ROOT, eventually
 from tests.e2e.database_engines import DatabaseApp
 from tests.e2e.test_exact_copies import app, scheduled  # noqa: F401 - fixtures
 from tests.e2e.volume_jobs import HOST
@@ -89,6 +90,29 @@ def test_galera_cluster_starts_again_from_its_restored_members(app):  # noqa: F8
     size = "SHOW STATUS LIKE 'wsrep_cluster_size'"
     eventually(lambda: app.ask(size), lambda found: found[1:] == ["2"], 180)
     assert app.ask("INSERT INTO t VALUES (3); SELECT n FROM t") == ["1", "3"]
+
+
+def test_galera_example_passes_its_restore_test_and_starts_after_a_restore(app):  # noqa: F811
+    app.cluster.run(HOST, "rmi", "-f", images.MARIADB)
+    images.import_galera(app.cluster, HOST)
+    app.engine = engines.MARIADB._replace(client="mariadb -h127.0.0.1 -uapp -pword -N app -e")
+    folder = shutil.copytree(ROOT / "deploy/examples/galera", app.directory / "galera")
+    text = (file := folder / "compose.yaml").read_text().replace("${PASSWORD:?}", "word")
+    file.write_text(text.replace("  restart:", "  pull_policy: never\n  restart:"))
+    app.shoal("deploy", "--yes", "-p", app.name, "-f", str(file))
+
+    def ask(member: str, text: str) -> list[str]:
+        task = app.cluster.docker(HOST, "ps", "-q", f"--filter=name={app.name}_{member}")
+        return app.cluster.docker(HOST, "exec", task, *app.engine.client.split(), text).split()
+
+    ask("db1", "CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (1)")
+    app.back_up()
+    ask("db1", "INSERT INTO t VALUES (2)")
+
+    assert "rows: 1" in app.shoal("app", "test-restore", app.name, "--volume=db2")
+    app.restore()
+
+    assert ask("db3", "INSERT INTO t VALUES (3); SELECT n FROM t") == ["1", "3"]
 
 
 def test_dump_of_a_read_only_mysql_replica_loads(app):  # noqa: F811
