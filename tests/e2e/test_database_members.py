@@ -182,6 +182,7 @@ def test_file_that_is_saved_beside_a_database_during_its_dump_is_restored(app): 
     app.inside(f"chmod 777 {uploads}")
     app.back_up()
     app.inside(f"rm {uploads}/late")
+    assert b"PostgreSQL database" in app._restic("dump", "latest", "/dump.sql")
 
     app.restore()
 

@@ -4,6 +4,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
 
@@ -111,6 +112,7 @@ class VolumeBackup:
         """Save the other files first: a dump's snapshot then means that all is there.
 
         If they change meanwhile they are saved again, because the dump may name new ones.
+        That snapshot has the time of the first, so that restic's `latest` is still the dump.
         """
         user = next(user for user in users if user.id == dump.container)
         content = SnapshotContent(
@@ -132,10 +134,9 @@ class VolumeBackup:
             )
         saved = await self._save_dump(dump, content)
         have_changed = partial(other_files.have_changed, self._files, dump.path, own, began)
-        if content.other_files and await asyncio.to_thread(have_changed):
-            parts.append(
-                await self._save_other_files(dump, users, {AFTER_DUMP: saved.snapshot_id})
-            )
+        if parts[0] is not None and await asyncio.to_thread(have_changed):
+            tags, at = {AFTER_DUMP: saved.snapshot_id}, datetime.fromtimestamp(began / 1e9, UTC)
+            parts.append(await self._save_other_files(dump, users, tags, at))
         others = [part for part in parts if part is not None]
         size = others[-1].total_bytes_processed if others else 0
         return content, replace(
@@ -145,17 +146,23 @@ class VolumeBackup:
         )
 
     async def _save_other_files(
-        self, dump: Dump, users: Sequence[VolumeUser], tags: Mapping[str, str]
+        self,
+        dump: Dump,
+        users: Sequence[VolumeUser],
+        tags: Mapping[str, str],
+        at: datetime | None = None,
     ) -> Summary | None:
         find = partial(other_files.excluded, directory=dump.path, own=OWN_FILES[dump.format])
         if (excluded := await asyncio.to_thread(find, self._files)) is None:
             return None
         tags = {PART: OTHER_FILES, **tags}
         if not self._engine.volumes.is_replicated(self._volume.name):
-            return await self._save_live_files(users, tags, excluded)
+            return await self._save_live_files(users, tags, excluded, at)
         async with files_to_read(self._engine, self._volume.name) as files:
             excluded = await asyncio.to_thread(find, files) or []
-            return await snapshots.save_files(self._restic, files, tags, excluded=excluded)
+            return await snapshots.save_files(
+                self._restic, files, tags, excluded=excluded, at=at
+            )
 
     async def _save_dump(self, dump: Dump, content: SnapshotContent) -> Summary:
         self._report(f"dumping {dump.source.service}")
@@ -216,7 +223,11 @@ class VolumeBackup:
             return await self._save_live_files(users, self._tags(content))
 
     async def _save_live_files(
-        self, users: Sequence[VolumeUser], tags: Mapping[str, str], excluded: Sequence[str] = ()
+        self,
+        users: Sequence[VolumeUser],
+        tags: Mapping[str, str],
+        excluded: Sequence[str] = (),
+        at: datetime | None = None,
     ) -> Summary:
         async with AsyncExitStack() as stack:
             copies = None
@@ -228,7 +239,9 @@ class VolumeBackup:
                     copies = await copy_databases(self._files, directory, mounts)
                 self._doubts += copies.warnings
             self._report("saving files")
-            return await snapshots.save_files(self._restic, self._files, tags, copies, excluded)
+            return await snapshots.save_files(
+                self._restic, self._files, tags, copies, excluded, at
+            )
 
     async def _check_stopped(self, databases: Iterable[DumpFormat]) -> None:
         for container in self._writers():

@@ -4,6 +4,7 @@ import asyncio
 import os
 from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import suppress
+from datetime import datetime
 from pathlib import Path
 
 import msgspec
@@ -39,10 +40,13 @@ async def save_files(
     tags: Mapping[str, str],
     copies: SqliteCopies | None = None,
     excluded: Sequence[str] = (),
+    at: datetime | None = None,
 ) -> Summary:
-    """Save a volume's directory, whose files may change or vanish meanwhile."""
+    """Save a volume's directory, whose files may change or vanish meanwhile. `at` is in UTC."""
     arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
     arguments += (f"--exclude={pattern}" for pattern in excluded)
+    if at is not None:
+        arguments.append(f"--time={at:%Y-%m-%d %H:%M:%S}")
     if copies is not None:
         arguments.append(f"--exclude-file={copies.excludes}")
     view = view_of(volume, "ro", copies.directory if copies is not None else None)

@@ -4,7 +4,7 @@ The tags have all that a restore needs to know, so that it works without the clu
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
@@ -85,14 +85,15 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
             )
 
 
-def up_to(saved: Sequence[Saved], at: datetime | None) -> list[Saved]:
+def up_to(snapshots: Iterable[Saved], at: datetime | None) -> list[Saved]:
     """Return the snapshots that a restore to a time may use.
 
     In the middle of a backup, its dumps lack their files. An earlier dump then takes the place
     of each, unless the files came so much later that the user would lose many rows.
     """
+    saved = list(snapshots)
     if at is None:
-        return list(saved)
+        return saved
     later = (s for s in saved if s.method != DUMP and at < s.taken_at <= at + _LONGEST_BACKUP)
     unfinished = {entry.run for entry in later}
     earlier = [entry for entry in saved if entry.taken_at <= at]
