@@ -105,6 +105,7 @@ SHARED_MODULES = (
     "shoal.model.volumes.dump_settings",
     "shoal.model.volumes.locations",
     "shoal.model.volumes.shares",
+    "shoal.model.volumes.written_volumes",
     "shoal.model.api.volume_transfer",
     "shoal.model.host_paths",
     "shoal.model.ingress.port_readiness",
