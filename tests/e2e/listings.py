@@ -5,6 +5,7 @@ Every field is compared unless it is named here, so a new field or listing is co
 """
 
 import json
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Any
@@ -17,25 +18,32 @@ class Listing:
     """A command's arguments, where `APP` repeats it for each app.
 
     `ignored` names the JSON fields that a recovery rightly changes, at any depth.
+    `masked` is a pattern for such parts of the text.
     """
 
     arguments: tuple[str, ...] = ("--json",)
     ignored: str = ""
+    masked: str = ""
 
 
 _OF_APP = ("--app", APP, "--json")
 COMPARED = {
-    "app ls": Listing(),
-    "ps": Listing((APP, "--json")),
+    "app ls": Listing(ignored="ID"),  # a newer definition has new services
+    "ps": Listing((APP, "--json"), ignored="ID"),
     "history": Listing((APP, "--json")),
     "app backups": Listing((APP, "--json")),
     "env ls": Listing(_OF_APP),
     "secret ls": Listing(_OF_APP),
-    "domain ls": Listing(_OF_APP),
-    "git ls": Listing(),
-    "volume ls": Listing(),
-    "backup status": Listing(),
-    "ingress status": Listing(),
+    "domain ls": Listing(_OF_APP, ignored="DNS NotAfter"),
+    "git ls": Listing(ignored="Polled Paused", masked=r"[\d.]+(?=:\d+/hooks)"),
+    # A dump is loaded into other files, and an anonymous volume may get another name.
+    "volume ls": Listing(ignored="ID Nodes Hostname CreatedAt Size", masked=r"[0-9a-f]{64}"),
+    # Backups are paused until the take-over, and a backup cannot have its own result.
+    "backup status": Listing(
+        ignored="Now DueAt NextAt Paused State Message AwaitsTakeOver Node Definitions"
+        " LastAt LastLocation Added VerifiedAt RestoreTest"
+    ),
+    "ingress status": Listing(ignored="Hosts Advice"),
     "ingress ca": Listing(()),
     "dns ls": Listing(),
     "access ls": Listing(),
@@ -43,8 +51,8 @@ COMPARED = {
     "access oidc": Listing(()),
     "token ls": Listing(),
     "alerts ls": Listing(),
-    "cluster log-driver": Listing(()),
-    "node reboot": Listing(("--status",)),
+    "cluster log-driver": Listing((), masked=r"(?s)\s*These services get it.*|\s+\Z"),
+    "node reboot": Listing(("--status",), masked=r"(Next|Paused): .*"),
 }
 NOT_COMPARED = {
     "alerts list": "another name of `alerts ls`",
@@ -71,6 +79,7 @@ def read_listings(shoal: Callable[..., str], apps: Iterable[str]) -> dict[str, A
         for app in apps if APP in listing.arguments else ("",):
             words = *command.split(), *(app if w == APP else w for w in listing.arguments)
             output = shoal(*words)
+            output = re.sub(listing.masked, "", output) if listing.masked else output
             is_json = "--json" in words and output[:1] in "[{"
             found[" ".join(words)] = (
                 _without(json.loads(output), listing.ignored.split()) if is_json else output

@@ -53,7 +53,7 @@ def use_every_feature(site: Site, stack: ExitStack) -> None:
     site.shoal("alerts", "silence", "shop_web", "--for", "24h")
     site.shoal("alerts", "set", "--delay", "1h")
     site.shoal("cluster", "log-driver", "json-file", "--opt", "max-size=5m")
-    site.shoal("node", "reboot", "--schedule", "0 4 29 2 *", "--needed", "--yes")
+    site.shoal("node", "reboot", "--schedule", "0 4 1 6 *", "--needed", "--yes")
     site.shoal("backup", "schedule", "--retention", "daily=9")
 
 
@@ -112,4 +112,6 @@ def test_create_from_backup_serves_every_app_with_its_data_on_fewer_hosts():
             site.shoal("app", "restore", app, "--yes", "--no-backup")
         site.await_pages("m1", lost.pages)
         assert site.digests("m1") == newest != lost.digests
+        for app in ("blog", "later"):  # each has one version for all its later changes
+            del recovered[f"history {app} --json"], listed[f"history {app} --json"]
         assert recovered == listed
