@@ -40,7 +40,7 @@ from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeRole
 from shoal.model.take_over import PENDING, PendingTakeOver
-from shoal.model.volumes.locations import AnonymousVolumes
+from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim, claim_name
 
 K = TypeVar("K", bound=KeyedObject)
 
@@ -322,6 +322,15 @@ def adopted_volumes(view: View, service: Service | None) -> AnonymousVolumes | N
     if service is None or (record := view.keyed(AnonymousVolumes, service.id)) is None:
         return None
     return record if has_one_pinned_replica(service.spec) else None
+
+
+def has_claimed_anonymous_volume(view: View, service: Service) -> bool:
+    """Whether an anonymous volume pins a service as a named one would."""
+    names = record.names.values() if (record := adopted_volumes(view, service)) else ()
+    return any(
+        view.keyed(VolumeClaim, claim_name(service.spec.name, 1, name)) is not None
+        for name in names
+    )
 
 
 def incarnation_of(view: View) -> int:

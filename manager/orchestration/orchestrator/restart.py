@@ -42,7 +42,7 @@ from manager.orchestration.orchestrator.update_rules import starts_first
 from manager.serving import IMAGE_FIRST, kept_predecessor
 from manager.sidecars import why_owner_is_gone
 from manager.start_failures import is_blamed_on_node, start_error
-from manager.view import View
+from manager.view import View, has_claimed_anonymous_volume
 from manager.volume_writers import STOP_MARGIN, former_writer, inherits_data
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import longest_stop_time, moves_start_first, restart_rule
@@ -183,7 +183,8 @@ def _replace_start_first(
 
 def _task_to_keep_meanwhile(make: TaskMaker, leaving: Sequence[Task]) -> Task | None:
     """Return the task to keep running during a start-first move, if any."""
-    if not moves_start_first(make.service.spec):
+    service = make.service
+    if not moves_start_first(service.spec) or has_claimed_anonymous_volume(make.view, service):
         return None
     running = [
         task

@@ -23,7 +23,7 @@ from shoal.model.shoal_labels import (
 from shoal.model.states import NodeState, TaskState
 from shoal.model.volumes.locations import VolumeClaim
 from shoal.model.volumes.written_volumes import AppImageVolumes, NodeWrittenVolumes
-from tests.unit.manager.orchestration.scheduler.test_local_volumes import on
+from tests.unit.manager.orchestration.scheduler.test_local_volumes import START_FIRST, on
 from tests.unit.manager.orchestration.scheduler.test_volume_copies import APP, Cluster
 
 DEPLOYED = AppImageVolumes(id=AppImageVolumes.id_for("shop"))
@@ -87,6 +87,14 @@ def test_problem_of_the_lost_node_has_the_command_to_start_empty(shop: Shop) -> 
     assert commands["Restore volume /db of db from a backup"] == "shoal volume restore a1 FILE"
     start_empty = commands["Start db elsewhere with empty volumes, without its data"]
     assert start_empty.endswith(f"--label-add {ABANDON_VOLUMES}=host-n2 db")
+
+
+def test_drain_stops_a_pinned_task_whatever_its_update_order(shop: Shop) -> None:
+    shop.change(update=START_FIRST)
+    shop.settle()
+    shop.set_node("n2", availability="drain")
+    (place,) = shop.places()
+    assert place.startswith("waits for volume a1")
 
 
 def test_task_that_has_not_written_leaves_its_node() -> None:

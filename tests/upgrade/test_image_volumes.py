@@ -1,0 +1,92 @@
+"""An anonymous volume of an app of 0.4.0 pins its service only from the next deploy on."""
+
+import json
+import os
+import re
+import shlex
+from collections.abc import Iterator
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.e2e.backup_client import shoal
+from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.test_service_volumes import SLEEPER, inside
+from tests.upgrade.versions import TODAY, Version
+
+pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
+
+SERVICES = {
+    "db": SLEEPER | {"volumes": ["/data"]},
+    "seeded": SLEEPER | {"volumes": ["/bin", "/etc", "/tmp"]},
+}
+NOTICE = "anonymous volumes of "
+
+
+@pytest.fixture
+def cluster(fourth: Version) -> Iterator[Cluster]:
+    build_images()
+    hosts = Cluster(f"i{os.getpid() % 100000}")
+    hosts.shoal = (str(fourth.shoal),)
+    try:
+        hosts.up(1, 1)
+        hosts.load("busybox-latest")
+        yield hosts
+    finally:
+        hosts.shoal = (str(TODAY.shoal),)
+        hosts.sandbox("down")
+
+
+def switch(cluster: Cluster, host: str, version: Version) -> None:
+    cluster.sandbox("stop", host)
+    cluster.shoal = (str(version.shoal),)
+    cluster.sandbox("start", host)
+    cluster.shoal = (str(TODAY.shoal),)
+    eventually(
+        lambda: cluster.call("m1", "/shoal/v1/upgrade"),
+        lambda status: (
+            status
+            and (host, version.number)
+            in [(n["hostname"], n["version"]) for n in status["nodes"]]
+        ),
+    )
+
+
+def test_written_volume_pins_from_the_first_deploy_after_the_upgrade(
+    cluster: Cluster, fourth: Version, tmp_path: Path
+) -> None:
+    run = partial(shoal, cluster, "m1")
+    (file := tmp_path / "compose.yaml").write_text(json.dumps({"services": SERVICES}))
+    deploy = partial(run, "deploy", "--name=shop", "-f", str(file))
+    forecast = partial(run, "node", "drain", "--dry-run", "w1")
+    cluster.docker("m1", "node", "update", "--availability=pause", "m1")
+    deploy()
+    inside(cluster, "w1", "shop_db", "echo saved >/data/file")
+    inside(cluster, "w1", "shop_seeded", "echo scratch >/tmp/file")
+    containers = cluster.containers()
+
+    switch(cluster, "w1", TODAY)
+    switch(cluster, "m1", TODAY)
+    assert cluster.containers() == containers
+    assert "starts without the data in its anonymous volume at /data" in forecast()
+    said = deploy()
+    assert "No changes" in said
+    assert f"{NOTICE}db (/data), seeded (/bin /etc): once a service has written" in said
+    assert NOTICE not in deploy()
+    eventually(forecast, lambda text: "its data in /data is there" in text)
+
+    switch(cluster, "m1", fourth)
+    switch(cluster, "m1", TODAY)
+    eventually(forecast, lambda text: "its data in /data is there" in text)
+    assert cluster.containers() == containers
+    assert "its data in /data is there" in run("status")
+
+    cluster.docker("m1", "node", "update", "--availability=active", "m1")
+    assert "except those of shop_db, which" in run("node", "drain", "--timeout=60s", "w1")
+    assert cluster.containers_on("m1", "shop_seeded")
+    assert not cluster.containers_of("shop_db")
+    move = re.search(r"shoal (volume move (\w+) --node w1 --to) NODE", run("status", status=1))
+    assert move[2] in run("volume", "ls")
+    run(*shlex.split(move[1]), "m1")
+    assert inside(cluster, "m1", "shop_db", "cat /data/file") == "saved"
