@@ -112,8 +112,8 @@ def _disagreement(group: str, volumes: Sequence[RestoredVolume], others: Sequenc
 
 
 def _own_way(image: str) -> str:
-    known = (way for names, way in _OWN_SNAPSHOTS.items() if re.search(names, image))
-    example = next((f", from {way}" for way in known), "")
+    known = (command for names, command in _OWN_SNAPSHOTS.items() if re.search(names, image))
+    example = next((f", from {command}" for command in known), "")
     return f"If you have the program's own snapshot{example}, restore that instead"
 
 

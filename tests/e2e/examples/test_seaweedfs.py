@@ -93,7 +93,7 @@ class FileStore(Scenario):
         self.await_problem()
 
     def await_problem(self) -> None:
-        """The volume server waits for its node, and the user is told how to start it empty."""
+        """The volume server waits for its node, and its problem says how to start it empty."""
         start_empty = re.compile(r"--label-add shoal.volumes.abandon=\w+ seaweedfs_volume")
         status = partial(self.example.run, *self.example.cluster.shoal, "status")
         eventually(lambda: status().stdout, start_empty.search, PATIENCE, 2)

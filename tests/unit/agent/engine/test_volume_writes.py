@@ -126,7 +126,7 @@ async def test_written_volume_is_never_read_again(task) -> None:
     assert VolumeWrites(task.volumes, Inotify()).paths_to_watch(task.container.record) == []
 
 
-async def test_what_any_start_does_is_no_write(task) -> None:
+async def test_startup_files_do_not_count_as_a_write(task) -> None:
     (task.data / "seed").chmod(0o600)
     (task.data / "empty/directory").mkdir(parents=True)
     (task.data / "app.yml").touch()  # the mount point of a bind
