@@ -1,6 +1,7 @@
 """Makes intents of requests, and writes each intent's plan in one transaction."""
 
 import asyncio
+from collections.abc import Sequence
 from datetime import timedelta
 from functools import partial
 
@@ -67,7 +68,7 @@ from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.settings import without_values
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.apps.warnings import warning_notices, warnings_in, warnings_last
-from shoal.model.changes import Create, Group
+from shoal.model.changes import Change, Create, Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
@@ -215,6 +216,10 @@ class Deployer:
     async def dry_run(self, intent: Intent) -> Plan:
         """Return what a deploy would do, or raise the errors that it would raise."""
         return (await self.preview(intent))[0]
+
+    async def check(self, intent: Intent, after: Sequence[Change]) -> None:
+        """Raise the errors that a deploy would raise once these changes are written."""
+        await self._pipeline.plan(intent, is_dry_run=True, after=after)
 
     async def preview(self, intent: Intent) -> tuple[Plan, AppSpec]:
         """Return the result of `dry_run`, and the rendered services."""

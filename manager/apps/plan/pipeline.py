@@ -53,6 +53,7 @@ from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
 from manager.control.plan_context import PlanContext, planning
 from manager.replication.notices import app_notices
+from manager.store.draft import Draft
 from manager.store.tables import Tables, tables_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, current_caller
@@ -89,10 +90,19 @@ class Pipeline:
         self._clock = clock
         self._ask_agent = ask_agent
 
-    async def plan(self, intent: Intent, *, is_dry_run: bool = False) -> Planned:
-        """Return the plan, or raise why the cluster or the caller's role refuses it."""
+    async def plan(
+        self, intent: Intent, *, is_dry_run: bool = False, after: Sequence[Change] = ()
+    ) -> Planned:
+        """Return the plan, or raise why the cluster or the caller's role refuses it.
+
+        A dry run may plan for the cluster as it will be `after` some changes.
+        """
         operations, ask, now = self._operations, self._ask_agent, self._clock.now()
         before = await asyncio.to_thread(tables_of, self._memory.objects())
+        if after:
+            draft = Draft(before)
+            draft.apply(after)
+            before = draft
         if caller_is_limited() and isinstance(intent, Deploy | Edit):
             sources = await sources_of_deployer(before, operations, intent.sources)
             intent = replace(intent, sources=sources)

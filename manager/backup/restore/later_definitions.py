@@ -149,10 +149,15 @@ class LaterDefinitions:
 
     async def _deploy(self, definition: AppDefinition, request_id: str) -> None:
         view, app, operations = self._view, definition.app, self._operations
-        await self._write(lambda: replaced_apps.removing(view, record_in(view), app))
-        await store_secrets(operations, definition, self._now())
         stopped = tuple(definition.services)
         intent = intents.restore_intent(definition, operations.sealer, self._now(), stopped)
+
+        def removing() -> tuple[Change, ...]:
+            return tuple(replaced_apps.removing(view, record_in(view), app))
+
+        await self._deployer.check(intent, removing())  # a refusal must leave the app as it is
+        await self._write(removing)
+        await store_secrets(operations, definition, self._now())
         await self._deployer.begin(replace(intent, request_id=request_id), 0)
 
     async def _write(self, decide: Callable[[], Iterable[Change]]) -> None:

@@ -18,7 +18,7 @@ from shoal.model.api.volume_backups import RestoreState
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.backup import BackupSchedule
 from shoal.model.changes import Create
-from shoal.model.errors import FailedPrecondition, NotFound
+from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
 from shoal.model.recreation import (
     LaterApps,
@@ -28,6 +28,7 @@ from shoal.model.recreation import (
     Recreation,
     StartRequest,
 )
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.take_over import PendingTakeOver
 from shoal.model.volume_backups import VolumeSchedule
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
@@ -226,6 +227,36 @@ async def test_definition_without_its_images_leaves_the_app_as_it_is(place) -> N
         with pytest.raises(NotFound, match="lacks the image"):
             await cluster.definitions.bring_back("shop")
         assert len(cluster.view.services_of_app("shop")) == 2
+
+
+@pytest.mark.release
+@with_place
+async def test_refused_definition_leaves_the_app_as_it_is(place) -> None:
+    secret = PayloadSpec(name="k", data=b"of somebody else")
+    async with defined_apps(place) as old:
+        await old.shop.set(KEPT="yes")
+        await back_up_shop(old)
+        taken = await cluster_backup(old)
+        await old.apps.manager.operations.payloads.create_secret(secret)
+        later = SHOP.replace("[key]", "[key, k]").replace("{key:", "{k: {external: true}, key:")
+        await old.deploy(later, {"key.txt": "another"})
+        await old.shop.set_secret("web", token=b"changed", added=b"new")
+        await old.back_up()
+    async with recreated(place, taken) as cluster:
+        before = {service.id for service in cluster.view.services_of_app("shop")}
+        with pytest.raises(InvalidArgument, match="has no secret k"):
+            await cluster.definitions.bring_back("shop")
+        assert {service.id for service in cluster.view.services_of_app("shop")} == before
+        assert "KEPT" in await cluster.new.shop.listed()
+        await cluster.new.apps.manager.operations.payloads.create_secret(secret)
+        assert (await cluster.definitions.bring_back("shop")).defined_at
+        await cluster.finish()
+        mounted = cluster.new.shop.secrets("web")
+        assert [mounted[n] for n in ("key", "token", "added")] == [
+            b"another",
+            b"changed",
+            b"new",
+        ]
 
 
 @with_place
