@@ -48,11 +48,13 @@ class RestoreHandlers:
 
     @handles(shoal_routes.BACKUP_RESTORE)
     async def restore(self, call: Call) -> web.StreamResponse:
+        has_origin = call.flag("origin")
         answer = await self._commands.restore_backup(
-            await _snapshot(call),
+            await _snapshot(call, after_line=has_origin),
             await self._state(),
             call.text("advertise"),
             force=call.flag("force"),
+            has_origin=has_origin,
         )
         return call.json_bytes(answer)
 

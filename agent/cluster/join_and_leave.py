@@ -248,10 +248,10 @@ class JoinAndLeave:
             await self._cluster.leave()
 
     async def restore_backup(
-        self, snapshot: bytes, own: HostState, address: str, *, force: bool
+        self, snapshot: bytes, own: HostState, address: str, *, force: bool, has_origin: bool
     ) -> bytes:
         """Become the only manager of a snapshot's cluster; return the report as JSON."""
-        target = f"{BACKUP_RESTORE.path()}?force={force:d}"
+        target = f"{BACKUP_RESTORE.path()}?force={force:d}&origin={has_origin:d}"
         async with self._lock:
             if self._cluster.identity is not None:
                 check_restore_in_place(

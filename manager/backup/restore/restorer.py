@@ -128,11 +128,17 @@ class Restorer(Struct, frozen=True):
         chunks: AsyncIterable[bytes],
         own: HostState,
         present: Identity | None,
+        passphrase: str,
         *,
         force: bool,
     ) -> Restored:
-        """Restore a snapshot. A host that is a manager (`present`) keeps its node id."""
+        """Restore a snapshot. A host that is a manager (`present`) keeps its node id.
+
+        `passphrase` is the one that has replaced the schedule's since the backup, if any.
+        """
         snapshot = await checked_snapshot(self.config, chunks)
+        if passphrase:
+            snapshot = with_passphrase(snapshot, passphrase, self.clock.now())
         config = self.config
         if present is None and _was_beside_swarm(snapshot):
             config = follow_agent_port(config, BESIDE_SWARM.agent_port)
@@ -291,6 +297,15 @@ class Restorer(Struct, frozen=True):
                 await memory.wait_for(outcome.revision)
             group.stop()
         return memory
+
+
+def with_passphrase(snapshot: Snapshot, passphrase: str, now: datetime) -> Snapshot:
+    """Change it in the records to write, so that the replaced one never reaches the store."""
+    origin, sealer = Origin(passphrase=passphrase), Sealer(snapshot.header.data_key)
+    records = list(
+        _changed(snapshot.records, reading_from(snapshot.memory, origin, sealer, now))
+    )
+    return replace(snapshot, records=records)
 
 
 def _changed(records: Iterable[Record], changes: Iterable[Change]) -> Iterator[Record]:

@@ -42,7 +42,10 @@ async def restore_and_serve(
 
     async def restore(call: Call) -> web.StreamResponse:
         chunks, force = call.chunks(_CHUNK_BYTES), call.flag("force")
-        result = await restorer.restore(chunks, own, present, force=force)
+        origin = Origin()
+        if call.flag("origin"):
+            origin, chunks = await _split_origin(chunks)
+        result = await restorer.restore(chunks, own, present, origin.passphrase, force=force)
         restored.set_result(result.identity)
         memory = await ready()
 

@@ -1,25 +1,30 @@
 """`shoal restore FILE`, or a schedule's place instead of the file."""
 
 import argparse
+import asyncio
 import gzip
 import io
+import os
 import zlib
 
 import msgspec
 
 from shoal.cli.backup import files, places
 from shoal.cli.backup.after_restore import conclude_restore
+from shoal.cli.backup.passphrases import OLD_PASSPHRASE, choose_passphrases
 from shoal.cli.backup.restore_mesh import inside_mesh, open_nodes
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
+from shoal.common.backup import s3
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.api.shoal_routes import BACKUP_RESTORE
 from shoal.model.backup import Contents, RestoreReport
 from shoal.model.errors import InvalidArgument
 from shoal.model.mesh import DEFAULT_MESH_PORT, MeshTopology
+from shoal.model.recreation import Origin
 from shoal.model.validate.mesh import canonical_options
 
 _HEADER_BYTES = 1 << 20
@@ -63,6 +68,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         " reconnect; deletes the cluster state that this host has",
     )
     add_yes_argument(parser)
+    parser.epilog = (
+        f"{parser.epilog} For a backup from before a change of the passphrase, give the current"
+        f" one there, and the earlier one in {OLD_PASSPHRASE} or at a prompt."
+    )
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -80,6 +89,7 @@ def describe(contents: Contents) -> str:
 
 async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     await places.choose_file(arguments)
+    await _choose_passphrases(arguments)
     snapshot = await files.read_cluster_backup(arguments)
     mesh = mesh_in(snapshot)
     if mesh is not None and not (await swarm_state(client)).node_id:
@@ -93,7 +103,7 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         if arguments.force:
             changes = "every change to the cluster since the backup, if this host is a manager"
             await confirm_deletion([changes], is_confirmed=arguments.yes)
-        report = await _send(client, snapshot, arguments.advertise_addr, force=arguments.force)
+        report = await _send(client, arguments, snapshot, arguments.advertise_addr)
     print(describe(report.contents))
     print(f"Restored: this host is manager {report.node_id}, incarnation {report.incarnation}.")
     print(f"  running tasks adopted: {report.kept_tasks}")
@@ -101,6 +111,17 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
         print(f"  {printable(note)}")
     await conclude_restore(client)
     return 0
+
+
+async def _choose_passphrases(arguments: argparse.Namespace) -> None:
+    """Set `passphrase` to the file's, and `new_passphrase` to the one that has replaced it."""
+    file, arguments.new_passphrase = arguments.file, ""
+    if file == "-" or not (s3.is_url(file) or await asyncio.to_thread(os.path.isfile, file)):
+        return  # a pipe can be read only once
+    is_script = bool(os.environ.get(files.PASSPHRASE))
+    of_file, current = await choose_passphrases(arguments, needs_current=not is_script)
+    arguments.passphrase = of_file
+    arguments.new_passphrase = "" if current == of_file else current
 
 
 async def _restore_on_new_host(
@@ -116,13 +137,25 @@ async def _restore_on_new_host(
         open_nodes(arguments.nodes) as nodes,
         inside_mesh(client, mesh, nodes, options, force=arguments.force) as address,
     ):
-        return await _send(client, snapshot, address, force=arguments.force)
+        return await _send(client, arguments, snapshot, address)
 
 
-async def _send(client: Client, snapshot: bytes, address: str, *, force: bool) -> RestoreReport:
-    query = {"advertise": address, "force": str(int(force))}
+async def _send(
+    client: Client, arguments: argparse.Namespace, snapshot: bytes, address: str
+) -> RestoreReport:
+    query = {"advertise": address, "force": str(int(arguments.force))}
     path = BACKUP_RESTORE.path()
-    return await client.call("POST", path, RestoreReport, body=snapshot, query=query)
+    if not arguments.new_passphrase:
+        return await client.call("POST", path, RestoreReport, body=snapshot, query=query)
+    body = msgspec.json.encode(Origin(passphrase=arguments.new_passphrase)) + b"\n" + snapshot
+    query["origin"] = "1"
+    try:
+        return await client.call("POST", path, RestoreReport, body=body, query=query)
+    except InvalidArgument as error:
+        raise InvalidArgument(
+            f"{error}. If the host has a Shoal before 0.5, it cannot take two passphrases:"
+            f" upgrade it, or set only {files.PASSPHRASE}, to the earlier one"
+        ) from error
 
 
 def mesh_in(snapshot: bytes) -> MeshTopology | None:

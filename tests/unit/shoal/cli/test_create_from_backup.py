@@ -9,8 +9,8 @@ from functools import cache
 import msgspec
 import pytest
 
-from shoal.cli.backup import files, places
-from shoal.cli.cluster import from_backup, passphrases
+from shoal.cli.backup import files, passphrases, places
+from shoal.cli.cluster import from_backup
 from shoal.common.backup.encryption import encrypt
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound
 from tests.tools import tool
@@ -187,3 +187,14 @@ def test_earlier_passphrase_is_asked_for_if_the_later_files_are_gone(place, monk
     monkeypatch.setattr(passphrases, "has_terminal", lambda: True)
     monkeypatch.setattr(passphrases, "read_secret", {"earlier passphrase": "secret"}.get)
     assert read("--from", place).origin.source.credentials.passphrase == "current"
+
+
+@pytest.mark.release
+def test_unrevoked_old_passphrase_does_not_replace_the_current_one(changed, monkeypatch):
+    async def has_both_keys(_storage, _folder, passphrase):
+        return passphrase in ("current", "secret")
+
+    monkeypatch.setattr(passphrases, "opens_repository", has_both_keys)
+    monkeypatch.setenv(files.PASSPHRASE, "current")
+    monkeypatch.setenv(passphrases.OLD_PASSPHRASE, "secret")
+    assert read("--from", changed).origin.source.credentials.passphrase == "current"
