@@ -5,13 +5,14 @@ The scheduler assigns no task, and the orchestrator starts no prepared one, whil
 
 import posixpath
 from collections.abc import Iterable
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import NamedTuple
 
+from manager.stop_times import stop_limit
 from manager.view import View, adopted_volumes
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.canary.records import is_candidate
-from shoal.model.defaults import longest_stop_time, mounts_in, update_rule
+from shoal.model.defaults import mounts_in, update_rule
 from shoal.model.host_paths import is_within
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import OVERLAP, is_on
@@ -26,11 +27,6 @@ from shoal.model.volumes.locations import (
     VolumeClaim,
     claim_name,
 )
-
-STOP_MARGIN = timedelta(seconds=45)
-"""Extra time for a task to end beyond its stop grace period: for connection draining, for
-SIGKILL to take effect, and for a busy agent to report the exit.
-"""
 
 
 class FormerWriter(NamedTuple):
@@ -71,7 +67,7 @@ def awaits_grace_period(view: View, task: Task, now: datetime) -> bool:
     """Whether a task waits for a former writer that is still within its grace period."""
     for old in _stopping_writers(view, task):
         waited = now - old.updated_at - view.stalled_since(old.updated_at)
-        if waited < longest_stop_time(old.service_spec) + STOP_MARGIN:
+        if waited < stop_limit(view, old.service_spec):
             return True
     return False
 

@@ -27,6 +27,7 @@ from manager.orchestration.scheduler.volume_holds import (
 )
 from manager.orchestration.scheduler.volume_hosts import current_spec, pinned_volumes
 from manager.sidecars import linked_services
+from manager.stop_times import stop_time
 from manager.view import View, adopted_volumes, is_shutting_down, primary_of
 from shoal.model.api.volume_transfer import (
     HOLD_TIME,
@@ -36,7 +37,6 @@ from shoal.model.api.volume_transfer import (
     VolumePlace,
 )
 from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.defaults import longest_stop_time
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
@@ -246,7 +246,7 @@ def find_hold(view: View, name: str) -> VolumeHold:
 
 def status_of(view: View, hold: VolumeHold) -> HoldStatus:
     users = (task for node in hold.nodes for task in users_of(view, hold.volumes, node))
-    times = (longest_stop_time(task.service_spec).total_seconds() for task in users)
+    times = (stop_time(view, task.service_spec).total_seconds() for task in users)
     return HoldStatus(id=hold.name, stopped=hold.stopped, stop_seconds=max(times, default=0))
 
 

@@ -226,8 +226,13 @@ def stop_grace_period(spec: TaskSpec) -> timedelta:
 
 def longest_stop_time(spec: ServiceSpec) -> timedelta:
     """Return the longest time to stop a task, including draining and pre-stop hooks."""
-    periods = 2 if run_options.PREFIX + PRE_STOP in spec.labels else 1
-    return stop_grace_period(spec.task_template) * (periods + DRAIN_FRACTION)
+    has_hooks = run_options.PREFIX + PRE_STOP in spec.labels
+    return stop_grace_period(spec.task_template) * grace_periods_to_stop(has_hooks=has_hooks)
+
+
+def grace_periods_to_stop(*, has_hooks: bool) -> float:
+    """Return how many grace periods draining, pre-stop hooks and the stop signal may take."""
+    return DRAIN_FRACTION + (2 if has_hooks else 1)
 
 
 def image_of(spec: ServiceSpec) -> str:

@@ -23,6 +23,7 @@ from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.orchestration.orchestrator.slots import unreachable
+from manager.stop_times import stop_time
 from manager.view import View, is_review_app, reviews_of
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited, caller_sees
@@ -30,7 +31,7 @@ from shoal.model.api.apps import AppRemoval
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group
-from shoal.model.defaults import longest_stop_time, secret_and_config_ids
+from shoal.model.defaults import secret_and_config_ids
 from shoal.model.errors import NotFound
 from shoal.model.formats.wording import counted
 from shoal.model.ids import ServiceID
@@ -133,7 +134,7 @@ class AppRemover:
         removal, operations = await self.plan(), self._operations
         volumes = AppVolumes(self._memory, self._app)
         stop_times = [
-            longest_stop_time(s.spec) for s in self._memory.services_of_app(self._app)
+            stop_time(self._memory, s.spec) for s in self._memory.services_of_app(self._app)
         ]
         # This aborts a deploy in progress.
         await operations.writer.write(partial(self._history_deletion, volumes))

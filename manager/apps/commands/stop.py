@@ -13,15 +13,14 @@ from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.slots import unreachable
+from manager.stop_times import stop_limit
 from manager.view import is_stopped
-from manager.volume_writers import STOP_MARGIN
 from shoal.common.aio.stalls import awake_time
 from shoal.common.clock import Clock
 from shoal.model.api.apps import KEEP_ALIVE_SECONDS, DeployEvent, Progress, Verdict
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Group, Update
-from shoal.model.defaults import longest_stop_time
 from shoal.model.errors import ClusterError
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service
@@ -97,7 +96,7 @@ class Stop:
             service = self._waiting.pop(name)
             if await self._operations.writer.write(partial(self._decide, service)):
                 self._has_changed = True
-            limit = self._timeout or longest_stop_time(service.spec) + STOP_MARGIN
+            limit = self._timeout or stop_limit(self._memory, service.spec)
             self._deadlines[name] = awake_time() + limit.total_seconds()
             if not self._has_stopped(name):
                 await send(_progress(service, "Stopping"))

@@ -30,8 +30,8 @@ from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
 from manager.sidecars import is_healthy
+from manager.stop_times import stop_limit
 from manager.view import View, is_stopped
-from manager.volume_writers import STOP_MARGIN
 from shoal.common.clock import Clock
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
@@ -40,7 +40,6 @@ from shoal.model.apps.versions import short_name
 from shoal.model.defaults import (
     is_job,
     job_schedule,
-    longest_stop_time,
     runs_in_utc,
     update_rule,
 )
@@ -305,7 +304,7 @@ class ServiceRollout:
         return before is None or all(
             task.ended
             or unreachable(self._view, task)
-            or waited > longest_stop_time(task.service_spec) + STOP_MARGIN
+            or waited > stop_limit(self._view, task.service_spec)
             for task in self._view.tasks_of_service(before.id)
         )
 

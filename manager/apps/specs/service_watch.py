@@ -33,10 +33,11 @@ from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.serving import is_unhealthy
 from manager.start_failures import is_blamed_on_node, start_error
+from manager.stop_times import stop_time
 from manager.view import View
 from manager.volume_writers import awaits_grace_period
 from shoal.model.canary.records import Canary, is_candidate
-from shoal.model.defaults import job_schedule, longest_stop_time, update_rule
+from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.ids import NetworkID, TaskID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.lifecycle_hooks import POST_START
@@ -84,7 +85,7 @@ class ServiceWatch:
         self._old = {task.id for task in view.tasks_of_service(service.id) if task.ended}
         self._old_stop_time = max(
             (
-                longest_stop_time(task.service_spec)
+                stop_time(view, task.service_spec)
                 for task in view.tasks_of_service(service.id)
                 if not task.ended
             ),
@@ -210,8 +211,8 @@ class ServiceWatch:
             limit = self._timeout or _time_to_unblock(view, service, blocked)
             return Trouble(trouble_of(blocked), blocked) if waited >= limit else None
         rule = update_rule(service.spec)
-        stop_time = max(longest_stop_time(service.spec), self._old_stop_time)
-        limit = self._timeout or rule.deadline + stop_time
+        to_stop = max(stop_time(view, service.spec), self._old_stop_time)
+        limit = self._timeout or rule.deadline + to_stop
         limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
         # A health check has its own timeout, and a running job has none.
         is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)
@@ -287,7 +288,7 @@ def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
     if blocked.status.state > TaskState.PENDING:
         return ERROR_WAIT
     leaving = (  # they may free the port or the device that the task waits for
-        longest_stop_time(task.service_spec)
+        stop_time(view, task.service_spec)
         for task in view.tasks_of_service(service.id)
         if stopping(task) and not unreachable(view, task)
     )

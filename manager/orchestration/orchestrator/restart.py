@@ -25,7 +25,6 @@ from manager.orchestration.orchestrator.new_tasks import (
     end_of_delay,
     final_desired_state,
 )
-from manager.orchestration.orchestrator.sidecar_pairs import sidecars_stop_time
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
     creation_order,
@@ -42,10 +41,11 @@ from manager.orchestration.orchestrator.update_rules import starts_first
 from manager.serving import IMAGE_FIRST, kept_predecessor
 from manager.sidecars import why_owner_is_gone
 from manager.start_failures import is_blamed_on_node, start_error
+from manager.stop_times import stop_limit
 from manager.view import View, has_claimed_anonymous_volume
-from manager.volume_writers import STOP_MARGIN, former_writer, inherits_data
+from manager.volume_writers import former_writer, inherits_data
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
-from shoal.model.defaults import longest_stop_time, moves_start_first, restart_rule
+from shoal.model.defaults import moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
 from shoal.model.states import Availability, TaskState, ended_with_host
@@ -291,11 +291,10 @@ def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     before = view.task(task.replaces) if task.replaces is not None else None
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest
-    stop_time = longest_stop_time(before.service_spec) + sidecars_stop_time(view, before)
     since = task.created_at
     if task.reason == IMAGE_FIRST:  # the old task was stopped later
         since = max(since, task.start_after or since, last_change_of(before, now))
-    return max(earliest, since + stop_time + STOP_MARGIN)
+    return max(earliest, since + stop_limit(view, before.service_spec))
 
 
 def _start(task: Task, now: datetime) -> Update:

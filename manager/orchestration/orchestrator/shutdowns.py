@@ -10,9 +10,9 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_in_future
-from manager.orchestration.orchestrator.sidecar_pairs import sidecars_stop_time
 from manager.orchestration.orchestrator.slots import stopping
 from manager.sidecars import is_blocked, is_living
+from manager.stop_times import stop_time
 from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
 from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
 from shoal.model.defaults import (
@@ -20,7 +20,6 @@ from shoal.model.defaults import (
     endpoint_of,
     is_job,
     is_on_host_network,
-    longest_stop_time,
     stop_grace_period,
 )
 from shoal.model.ids import IdSource, NodeID
@@ -82,8 +81,7 @@ def _has_long_grace(task: Task) -> bool:
 
 
 def _end_of_grace(view: View, task: Task) -> datetime:
-    stop_time = longest_stop_time(task.service_spec) + sidecars_stop_time(view, task)
-    return task.updated_at + stop_time
+    return task.updated_at + stop_time(view, task.service_spec)
 
 
 def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

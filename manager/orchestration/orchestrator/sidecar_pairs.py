@@ -3,21 +3,20 @@
 `decide`, keyed by task, deletes the record of a pair when the sidecar's task is deleted.
 """
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from manager.sidecars import (
     is_blocked,
     is_healthy,
     is_living,
     joined_tasks,
-    linked_services,
     network_sidecars,
     newer_owners,
     why_owner_is_gone,
 )
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Delete, Group
-from shoal.model.defaults import is_job, longest_stop_time, update_rule
+from shoal.model.defaults import is_job, update_rule
 from shoal.model.ids import IdSource, ServiceID, TaskID
 from shoal.model.objects import Task
 from shoal.model.sidecars import NamespaceOwners, awaits_health_of, is_sidecar, network_owner
@@ -98,14 +97,6 @@ def is_kept_for_owner(view: View, task: Task) -> bool:
         owner.service_spec.name == name and owner.status.state < TaskState.RUNNING
         for owner in newer_owners(view, task)
     )
-
-
-def sidecars_stop_time(view: View, owner: Task) -> timedelta:
-    """Return the total stop time of the sidecars that must stop before this task."""
-    if not view.sidecars_of(owner.service_spec.name):
-        return timedelta()
-    specs = (service.spec for service in linked_services(view, owner.service_spec))
-    return sum((longest_stop_time(spec) for spec in specs if is_sidecar(spec)), timedelta())
 
 
 def _has_outcome(successor: Task) -> bool:

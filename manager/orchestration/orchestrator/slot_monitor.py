@@ -15,9 +15,10 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.serving import awaits_successor, is_unhealthy
 from manager.start_failures import is_blamed_on_node
+from manager.stop_times import stop_time
 from manager.view import View
 from manager.volume_writers import awaits_grace_period
-from shoal.model.defaults import UpdateRule, longest_stop_time
+from shoal.model.defaults import UpdateRule
 from shoal.model.ids import TaskID
 from shoal.model.objects import EPOCH, Task, UpdatedSlot, UpdateProgress
 from shoal.model.states import TaskState
@@ -151,8 +152,8 @@ def deadline_of(view: View, rule: UpdateRule, slot: UpdatedSlot) -> datetime:
         return slot.begun_at + rule.deadline + view.stalled_since(slot.begun_at)
     before = view.task(task.replaces) if task.replaces is not None else None
     since = max(slot.begun_at, _last_progress_at(task))
-    stop_time = longest_stop_time((before or task).service_spec)
-    return since + rule.deadline + stop_time + view.stalled_since(since)
+    to_stop = stop_time(view, (before or task).service_spec)
+    return since + rule.deadline + to_stop + view.stalled_since(since)
 
 
 def _last_progress_at(task: Task) -> datetime:

@@ -11,7 +11,7 @@ from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes
-from shoal.model.defaults import DRAIN_FRACTION
+from shoal.model.defaults import grace_periods_to_stop
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.units import go_duration
@@ -85,7 +85,8 @@ async def stop_seconds(cluster: Client, nodes: Collection[str]) -> float:
         if task.node_id in nodes and task.status.state in _ALIVE
         if task.spec.container_spec is not None and task.service_id not in of_shoal
     )
-    return max(periods, default=0) / 1e9 * (2 + DRAIN_FRACTION)  # draining, hooks, signal
+    # The API does not show whether the spec of a task has hooks.
+    return max(periods, default=0) / 1e9 * grace_periods_to_stop(has_hooks=True)
 
 
 class DrainWait:

@@ -5,6 +5,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.volume_writers import awaits_grace_period
 from shoal.model.apps.lifecycle import RUN_OF_LABEL
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.container import DriverConfig, Mount, VolumeOptions
@@ -147,6 +148,19 @@ def test_successor_waits_even_if_the_old_task_outlasts_its_grace_period():
     hosts.set("db", volume(), image="app:2")
     hosts.run_for(3 * GRACE.total_seconds())
     hosts.check_starts_after("db", old)
+
+
+def test_wait_for_a_former_writer_is_excused_during_the_grace_period_of_its_sidecar():
+    hosts = SlowHosts()
+    hosts.set("old", volume())
+    hosts.set("exporter", labels={"shoal.run.pid": "service:old"})
+    hosts.linger("old")
+    hosts.remove("old")
+    hosts.set("new", volume())
+    hosts.run_for()
+    [task] = hosts.wanted("new")
+    assert awaits_grace_period(hosts.tables, task, hosts.now + 2 * GRACE)
+    assert not awaits_grace_period(hosts.tables, task, hosts.now + 4 * GRACE)
 
 
 def test_recreated_service_waits_for_a_task_of_any_slot():
