@@ -2,13 +2,27 @@
 
 import argparse
 import gc
+import multiprocessing
 import random
 import time
+import traceback
 from collections import Counter
 
 from tests.simulation.app_model.machine import explore
 from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.quiet import quiet
+
+
+def run_seed(seed: int) -> tuple[Counter[str], str, float]:
+    """Return a history's commands, the report of its difference, and its processor time."""
+    counts, report, began = Counter[str](), "", time.process_time()
+    try:
+        explore(seed, counts)
+    except Difference as difference:
+        report = "\n".join((f"seed {seed}: {difference}", *difference.__notes__))
+    except Exception:  # noqa: BLE001 - a crash is a difference too
+        report = f"seed {seed}: {traceback.format_exc()}"
+    return counts, report, time.process_time() - began
 
 
 def main() -> int:
@@ -18,21 +32,26 @@ def main() -> int:
     parser.add_argument("steps", type=int, help="run at least this many commands")
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="the first")
     parser.add_argument("--differences", type=int, default=1, help="stop after this many")
+    parser.add_argument("--jobs", type=int, default=1, help="the number of processes")
     options = parser.parse_args()
     quiet()
+    gc.freeze()
     gc.set_threshold(50_000, 20, 20)
-    counts, seed, differences = Counter[str](), options.seed, 0
-    while counts.total() < options.steps and differences < options.differences:
-        try:
-            explore(seed, counts)
-        except Difference as difference:
-            differences += 1
-            print(f"seed {seed}: {difference}", *difference.__notes__[:2], sep="\n", flush=True)
-        seed += 1
+    counts, histories, differences, seconds = Counter[str](), 0, 0, 0.0
+    seeds = range(options.seed, options.seed + options.steps)
+    with multiprocessing.get_context("fork").Pool(options.jobs) as pool:
+        for commands, report, cost in pool.imap(run_seed, seeds):
+            counts, histories, seconds = counts + commands, histories + 1, seconds + cost
+            if report:
+                differences += 1
+                print(report, flush=True)
+            if counts.total() >= options.steps or differences >= options.differences:
+                break
     print(", ".join(f"{count} {command}" for command, count in counts.most_common()))
     print(
-        f"{counts.total()} steps, seeds {options.seed} to {seed - 1},"
-        f" {differences} differences, {time.process_time():.0f} s of processor time"
+        f"{counts.total()} steps, seeds {seeds[0]} to {seeds[histories - 1]},"
+        f" {histories - differences} histories ran to their end, {differences} differences,"
+        f" {seconds:.0f} s of processor time"
     )
     return 1 if differences else 0
 

@@ -103,7 +103,7 @@ def replay(lines: Sequence[str]) -> None:
 
 
 def shrunk(difference: Difference) -> Difference:
-    """Drop lines and options while a difference remains. Hypothesis would take minutes."""
+    """Drop lines and options while a difference remains."""
 
     def differs(lines: list[str]) -> bool:
         nonlocal difference

@@ -13,7 +13,7 @@ KEPT = {title.removeprefix("# "): lines for title, *lines in map(str.splitlines,
 
 
 @pytest.mark.release
-@pytest.mark.seeds(1, full=10, fresh=20)
+@pytest.mark.seeds(4, full=50, fresh=100)
 def test_random_histories_follow_the_rules(seed: int) -> None:
     explore(seed, Counter())
 
