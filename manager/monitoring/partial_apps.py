@@ -4,9 +4,9 @@ from collections.abc import Mapping
 
 from manager.apps.records.history_store import read_history
 from manager.apps.records.versions import running_rollout
-from manager.apps.specs.readiness import PAUSED, update_state
 from manager.apps.status.history import services_behind
 from manager.monitoring.problems.facts import PartialApp
+from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_sees

@@ -6,15 +6,15 @@ from itertools import chain
 from shlex import quote
 
 from manager.apps.specs.member_readiness import Presence, Presences
-from manager.apps.specs.readiness import (
+from manager.backup.status import backup_status
+from manager.member_groups import group_of
+from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     PAUSED,
     readiness_of,
     trouble_of,
     update_state,
 )
-from manager.backup.status import backup_status
-from manager.member_groups import group_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.replication.status import volume_statuses
 from manager.serving import gets_requests, is_down

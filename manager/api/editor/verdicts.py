@@ -12,10 +12,10 @@ from manager.api.backend import Backend
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.rollout.check_events import send_check
-from manager.apps.specs.readiness import readiness_of, update_state
 from manager.apps.specs.service_watch import ServiceWatch
 from manager.apps.status.app import service_status
 from manager.control.lookup import find_service
+from manager.orchestration.orchestrator.readiness import readiness_of, update_state
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.interfaces import Display

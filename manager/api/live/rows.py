@@ -1,9 +1,9 @@
 """Converts nodes, services and tasks into the rows of the live state. Pure."""
 
-from manager.apps.specs.readiness import update_state
 from manager.apps.status.app import service_status
 from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_state import Standing, exit_code_of
+from manager.orchestration.orchestrator.readiness import update_state
 from manager.orchestration.orchestrator.rolling_update import next_deadline
 from manager.orchestration.orchestrator.slots import OutdatedTasks
 from manager.orchestration.orchestrator.update_rules import rule_of

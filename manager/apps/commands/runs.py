@@ -14,12 +14,12 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.commands.run_spec import check_data_is_free, is_server, run_spec
 from manager.apps.intents.selection import named_services
 from manager.apps.plan.node_versions import require_new_nodes
-from manager.apps.specs.readiness import trouble_of
 from manager.apps.specs.service_watch import ERROR_WAIT, NO_ROOM_WAIT
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.control.wait_until import wait_until
+from manager.orchestration.orchestrator.readiness import trouble_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock

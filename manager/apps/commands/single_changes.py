@@ -4,7 +4,6 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.apps.specs.service_specs import with_force_update, without_platforms
 from manager.apps.specs.spec_entries import container_of, with_container
 from manager.apps.state.app_records import AppRecords
@@ -12,6 +11,7 @@ from manager.control.credentials import seal_registry_auth
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
+from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.services import SecretChange, ServiceChange, successor_name

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from manager.apps.plan.dry_run_copies import copy_reports
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
-from manager.apps.specs.readiness import NO_NODE, readiness_of
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.orchestrator import node_health
+from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of
 from manager.orchestration.orchestrator.slots import OutdatedTasks, stopping
 from manager.store.draft import Draft
 from manager.store.tables import Tables

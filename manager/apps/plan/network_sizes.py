@@ -5,9 +5,9 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import readiness_of
 from manager.control.lookup import visible_networks
 from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.versions import app_of

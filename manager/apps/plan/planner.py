@@ -26,7 +26,6 @@ from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes
 from manager.apps.records.versions import current_specs
 from manager.apps.render.target import Target
-from manager.apps.specs.readiness import PAUSED, readiness_of, update_state
 from manager.apps.specs.service_specs import (
     has_same_tasks,
     keeping_one_off,
@@ -48,6 +47,7 @@ from manager.apps.volumes.bind_volumes import record_changes
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
 from manager.member_groups import groups_of_specs
+from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.store.commit import fold
 from manager.store.draft import Draft

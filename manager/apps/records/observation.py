@@ -8,8 +8,13 @@ from msgspec.structs import replace
 from manager.apps.records.history import History, Specs, is_of_settings
 from manager.apps.records.versions import running_rollout
 from manager.apps.specs.health import Health, health_of, last_crashed_spec, was_rolled_back
-from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, readiness_of, update_state
 from manager.apps.specs.service_specs import has_same_tasks
+from manager.orchestration.orchestrator.readiness import (
+    IN_PROGRESS,
+    PAUSED,
+    readiness_of,
+    update_state,
+)
 from manager.view import View, is_stopped
 from shoal.model.apps.ledger import VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec

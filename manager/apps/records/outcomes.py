@@ -8,7 +8,7 @@ from manager.apps.records.history import History
 from manager.apps.records.observation import with_working
 from manager.apps.records.rollback_choice import is_after_failure
 from manager.apps.specs.health import found_no_node
-from manager.apps.specs.readiness import readiness_of
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
 from shoal.model.apps.scale import is_same_spec

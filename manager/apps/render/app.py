@@ -9,11 +9,11 @@ from manager.apps.intents.selection import for_running_release
 from manager.apps.render.domains import with_domains
 from manager.apps.render.target import Target
 from manager.apps.render.values import with_values
-from manager.apps.specs.readiness import PAUSED, update_state
 from manager.apps.specs.service_specs import has_open_replicas, named
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from manager.apps.state.app_state import AppState
 from manager.apps.state.settings import Running, ValueReader, shared_checksums, stale_services
+from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.replicas import effective_replicas
 from manager.view import View
 from shoal.model.apps.scale import is_same_spec, with_scale_of

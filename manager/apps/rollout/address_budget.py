@@ -8,9 +8,9 @@ from collections import Counter
 from collections.abc import Iterable
 
 from manager.apps.plan.planner import Action, ServiceStep
-from manager.apps.specs.readiness import readiness_of
 from manager.orchestration.allocator.addresses import pools_by_family
 from manager.orchestration.allocator.network_growth import ipv4_capacity
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View
 from shoal.model.defaults import update_rule
 from shoal.model.ids import NetworkID

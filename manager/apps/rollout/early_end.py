@@ -8,9 +8,9 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import readiness_of, update_state
 from manager.capabilities import managers_have
 from manager.orchestration.orchestrator.fallback import fallback_spec
+from manager.orchestration.orchestrator.readiness import readiness_of, update_state
 from manager.view import View
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.capabilities import Capability

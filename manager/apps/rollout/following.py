@@ -15,7 +15,6 @@ from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.results import stopped
 from manager.apps.rollout.service_rollout import progress_of, task_detail
-from manager.apps.specs.readiness import readiness_of
 from manager.apps.state.app_records import AppRecords
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import (
@@ -36,6 +35,7 @@ from manager.apps.volumes.image_volumes import (
 from manager.apps.volumes.seed_states import volume_states
 from manager.apps.volumes.volume_rows import VolumeRows
 from manager.control.operations import Operations
+from manager.orchestration.orchestrator.readiness import readiness_of
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.deploy_checks.https import await_certificates, certificate_row

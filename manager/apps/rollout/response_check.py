@@ -7,10 +7,10 @@ from typing_extensions import override
 
 from manager.apps.plan.planner import Action
 from manager.apps.rollout.local_cluster import LocalCluster
-from manager.apps.specs.readiness import readiness_of
 from manager.apps.status.app import service_status
 from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.serving import is_down
 from manager.view import View
 from shoal.common.deploy_checks.answers import failed_probes

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import Condition, Dependency
 from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.rollout.logins import open_logins
-from manager.apps.specs.readiness import update_state
 from manager.control.credentials import seal_registry_auth
+from manager.orchestration.orchestrator.readiness import update_state
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.store.encryption import Sealer
 from manager.view import View

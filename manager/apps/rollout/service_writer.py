@@ -18,7 +18,6 @@ from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
 from manager.apps.specs.health import was_rolled_back
-from manager.apps.specs.readiness import update_state
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.state.app_records import AppRecords
 from manager.apps.state.failed_values import first_run_failures
@@ -28,6 +27,7 @@ from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, changed_service
 from manager.control.waking import waking
 from manager.orchestration.orchestrator.fallback import fallback_spec
+from manager.orchestration.orchestrator.readiness import update_state
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.replicas import is_asleep
 from manager.serving import AT_ONCE

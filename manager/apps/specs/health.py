@@ -3,7 +3,8 @@
 from datetime import datetime
 from enum import Enum, auto
 
-from manager.apps.specs.readiness import (
+from manager.apps.specs.service_watch import CRASHES
+from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     NO_NODE,
     PAUSED,
@@ -11,7 +12,6 @@ from manager.apps.specs.readiness import (
     readiness_of,
     update_state,
 )
-from manager.apps.specs.service_watch import CRASHES
 from manager.orchestration.orchestrator.slots import creation_order, ended_by_itself
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep

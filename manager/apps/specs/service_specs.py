@@ -4,10 +4,10 @@ from collections.abc import Iterable, Mapping
 
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import readiness_of
 from manager.control.lookup import visible_networks, visible_payloads
 from manager.control.service_networks import resolve_networks
 from manager.control.spec_defaults import canonical_service
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.replicas import effective_replicas
 from manager.view import View

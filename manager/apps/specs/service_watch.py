@@ -9,7 +9,8 @@ from datetime import datetime, timedelta
 
 import msgspec
 
-from manager.apps.specs.readiness import (
+from manager.orchestration.orchestrator import one_shots
+from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     NO_NODE,
     PAUSED,
@@ -18,7 +19,6 @@ from manager.apps.specs.readiness import (
     trouble_of,
     update_state,
 )
-from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.slots import (
     awaits_reboot,
     creation_order,

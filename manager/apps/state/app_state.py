@@ -15,10 +15,10 @@ from manager.apps.records.settings import added_domains, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.records.versions import running_rollout
-from manager.apps.specs.readiness import IN_PROGRESS, update_state
 from manager.apps.specs.service_specs import named
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.apps.state.settings import Running, SettingsState, ValueReader
+from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
 from shoal.model.apps.compose_files import WrittenProject

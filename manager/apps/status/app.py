@@ -4,7 +4,12 @@ from collections.abc import Iterator
 
 from manager.apps.records.history_store import read_history
 from manager.apps.records.versions import stored_versions
-from manager.apps.specs.readiness import (
+from manager.apps.status.canaries import running_canary
+from manager.apps.status.history import services_behind
+from manager.apps.status.scaling import scaling_status
+from manager.control.list_filters import count_tasks
+from manager.ingress.traefik_service import active_settings
+from manager.orchestration.orchestrator.readiness import (
     NO_NODE,
     PAUSED,
     Readiness,
@@ -12,11 +17,6 @@ from manager.apps.specs.readiness import (
     trouble_of,
     update_state,
 )
-from manager.apps.status.canaries import running_canary
-from manager.apps.status.history import services_behind
-from manager.apps.status.scaling import scaling_status
-from manager.control.list_filters import count_tasks
-from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.slots import creation_order, unreachable
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.replicas import is_asleep

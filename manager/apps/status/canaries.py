@@ -5,8 +5,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import readiness_of
 from manager.orchestration.judge.harms import first_slow_bucket, slow_requests
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import View
 from shoal.model.api.canaries import CanaryStatus
 from shoal.model.api.route import VIEWER

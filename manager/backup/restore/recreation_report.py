@@ -4,7 +4,6 @@ from collections.abc import Container, Iterator
 from ipaddress import ip_address
 from shlex import join
 
-from manager.apps.specs.readiness import NO_NODE, readiness_of, trouble_of
 from manager.backup.images.status import needed_images, stored_digests, without_copy
 from manager.backup.restore.node_copies import global_users, lacking_volumes, left_over
 from manager.backup.restore.old_nodes import is_old
@@ -12,6 +11,7 @@ from manager.backup.restore.progress import progress_in
 from manager.backup.restore.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import all_volumes, written_host_paths
+from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of, trouble_of
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, awaits_take_over, is_review_app, is_stopped, managers_in

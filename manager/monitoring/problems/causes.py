@@ -8,9 +8,9 @@ import re
 
 from msgspec import Struct
 
-from manager.apps.specs.readiness import trouble_of
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
+from manager.orchestration.orchestrator.readiness import trouble_of
 from manager.orchestration.scheduler.volume_holds import HELD
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_registry

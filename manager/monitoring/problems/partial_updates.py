@@ -3,8 +3,8 @@
 from collections.abc import Container, Iterator
 from shlex import quote
 
-from manager.apps.specs.readiness import PAUSED, update_state
 from manager.monitoring.problems.facts import Facts
+from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.view import View
 from shoal.model.api.problems import PARTLY_UPDATED, Action, Problem, ProblemKind, Severity
 from shoal.model.apps.versions import short_name

@@ -9,7 +9,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.apps.specs.readiness import (
+from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,
     PAUSED,
     Readiness,

@@ -5,7 +5,6 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.apps.specs.readiness import NO_NODE, PAUSED, update_state
 from manager.monitoring.problems.advice import advice
 from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
@@ -14,6 +13,7 @@ from manager.monitoring.problems.slow_starts import SLOW, is_early, slowness
 from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
+from manager.orchestration.orchestrator.readiness import NO_NODE, PAUSED, update_state
 from manager.orchestration.orchestrator.unhealthy_members import record_of, why_kept
 from manager.serving import is_unhealthy
 from manager.view import View

@@ -1,9 +1,9 @@
 """Decides which updates get a canary. Pure."""
 
 from manager.apps.plan.planner import Action, ServiceStep
-from manager.apps.specs.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.apps.specs.service_specs import can_overlap
 from manager.ingress.traefik_service import active_settings
+from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.replicas import is_asleep
 from manager.serving import gets_requests

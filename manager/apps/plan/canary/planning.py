@@ -19,10 +19,10 @@ from manager.apps.plan.dry_run import Simulation
 from manager.apps.plan.node_versions import old_nodes
 from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
 from manager.apps.render.target import Target
-from manager.apps.specs.readiness import readiness_of
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import ingress_nodes
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.clock import monotonic

@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.rollout.canary.room import is_in_the_way
 from manager.apps.rollout.canary.task_output import failed_task
-from manager.apps.specs.readiness import readiness_of, trouble_of
 from manager.apps.specs.service_watch import ServiceWatch, Trouble, awaits_candidate, lacks_room
 from manager.apps.status.canaries import uncounted_nodes, watched_of
 from manager.control.operations import Operations
@@ -25,6 +24,7 @@ from manager.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
+from manager.orchestration.orchestrator.readiness import readiness_of, trouble_of
 from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from manager.apps.specs.readiness import update_state
+from manager.orchestration.orchestrator.readiness import update_state
 from shoal.model.changes import Create, Delete
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.states import UpdateState

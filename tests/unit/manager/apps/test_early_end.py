@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import update_state
 from manager.audit.descriptions import describe
+from manager.orchestration.orchestrator.readiness import update_state
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.changes import Group, Update
 from shoal.model.objects import UpdateStatus

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import update_state
 from manager.control.services import ServiceUpdate
+from manager.orchestration.orchestrator.readiness import update_state
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import image_of

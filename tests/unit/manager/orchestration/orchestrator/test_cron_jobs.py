@@ -6,10 +6,10 @@ from datetime import datetime, timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.apps.specs.readiness import readiness_of
 from manager.apps.status.app import service_status
 from manager.control.services import ServiceUpdate, changed_service
 from manager.orchestration.orchestrator.cron_jobs import check_schedule, next_run
+from manager.orchestration.orchestrator.readiness import readiness_of
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import JobStatus, Service
 from shoal.model.shoal_labels import JOB_SCHEDULE
