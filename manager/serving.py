@@ -1,9 +1,13 @@
-"""Decides which tasks get requests via DNS, published ports and the ingress. Pure."""
+"""Decides which tasks get requests via DNS, ports and the ingress, and counts them. Pure."""
 
+import msgspec
+
+from manager.replicas import effective_replicas
 from manager.sidecars import linked_services, network_sidecars
-from manager.view import View
+from manager.view import View, is_stopped
 from shoal.model.apps.records import AppOrigin
 from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
+from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import UNHEALTHY, NodeState, TaskState, UpdateState
@@ -123,3 +127,36 @@ def shown_desired_state(view: View, task: Task) -> TaskState:
     task whose desired and current states are both running is reachable.
     """
     return TaskState.SHUTDOWN if awaits_successor(view, task) else task.desired_state
+
+
+class TaskCounts(msgspec.Struct, frozen=True, kw_only=True):
+    """The `ServiceStatus` of the API."""
+
+    running: int
+    desired: int
+    completed: int
+
+
+def count_tasks(view: View, service: Service) -> TaskCounts:
+    """Count the service's tasks that run, should run, and have completed.
+
+    For a job, only the tasks of its last run count. As in Swarm, a replicated job's desired
+    count is always its maximum concurrency.
+    """
+    running = desired = completed = 0
+    run = service.job_status.iteration if service.job_status is not None else None
+    for task in view.tasks_of_service(service.id):
+        if task.job_iteration != run:
+            continue
+        wanted = task.wanted and not is_on_down_node(view, task)
+        desired += wanted and not (run is not None and task.ended)
+        running += wanted and is_up(task)
+        completed += task.status.state is TaskState.COMPLETE
+    mode = mode_of(service.spec)
+    if is_stopped(view, service):
+        desired = 0
+    elif mode is Mode.REPLICATED:
+        desired = effective_replicas(view, service)
+    elif mode is Mode.REPLICATED_JOB:
+        desired = job_size(service.spec).concurrent
+    return TaskCounts(running=running, desired=desired, completed=completed)

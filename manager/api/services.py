@@ -15,11 +15,12 @@ from manager.apps.rollout.scaling import client_update
 from manager.apps.specs.service_risks import service_risks
 from manager.apps.volumes.volume_options import changed_volumes
 from manager.control.autoscaled_services import shown_replicas
-from manager.control.list_filters import SERVICE_FILTERS, TaskCounts, count_tasks, list_services
+from manager.control.list_filters import SERVICE_FILTERS, list_services
 from manager.control.lookup import find_service
 from manager.control.services import ServiceUpdate
 from manager.control.spec_defaults import as_swarm_reads
 from manager.replication.notices import replication_notices
+from manager.serving import TaskCounts, count_tasks
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version

@@ -1,4 +1,4 @@
-"""Filters for listing cluster objects, and the task counts of services. Pure.
+"""Filters for listing cluster objects. Pure.
 
 `id` and `name` match the start of a value, as in Swarm. If several labels are given, all must
 match.
@@ -9,11 +9,10 @@ from collections.abc import Callable, Iterable
 import msgspec
 
 from manager.control.lookup import find_node, find_service, visible_payloads
-from manager.replicas import effective_replicas
-from manager.serving import is_on_down_node, is_up, shown_desired_state
-from manager.view import View, is_stopped
+from manager.serving import shown_desired_state
+from manager.view import View
 from shoal.common.engine_http.query import Filters
-from shoal.model.defaults import Mode, endpoint_of, job_size, mode_of
+from shoal.model.defaults import endpoint_of, mode_of
 from shoal.model.objects import Config, Node, Secret, Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
@@ -27,14 +26,6 @@ SECRET_FILTERS = frozenset({"id", "name", "names", "label"})
 CONFIG_FILTERS = frozenset({"id", "name", "label"})
 _DESIRED = {state.api_name: state for state in TaskState}
 _MODES = {"replicated", "global", "replicated-job", "global-job"}
-
-
-class TaskCounts(msgspec.Struct, frozen=True, kw_only=True):
-    """The `ServiceStatus` of the API."""
-
-    running: int
-    desired: int
-    completed: int
 
 
 def list_services(view: View, filters: Filters) -> list[Service]:
@@ -51,31 +42,6 @@ def list_services(view: View, filters: Filters) -> list[Service]:
         and filters.exact("mode", mode_of(service.spec))
         and filters.exact("runtime", service.spec.task_template.runtime or "container")
     ]
-
-
-def count_tasks(view: View, service: Service) -> TaskCounts:
-    """Count the service's tasks that run, should run, and have completed.
-
-    For a job, only the tasks of its last run count. As in Swarm, a replicated job's desired
-    count is always its maximum concurrency.
-    """
-    running = desired = completed = 0
-    run = service.job_status.iteration if service.job_status is not None else None
-    for task in view.tasks_of_service(service.id):
-        if task.job_iteration != run:
-            continue
-        wanted = task.wanted and not is_on_down_node(view, task)
-        desired += wanted and not (run is not None and task.ended)
-        running += wanted and is_up(task)
-        completed += task.status.state is TaskState.COMPLETE
-    mode = mode_of(service.spec)
-    if is_stopped(view, service):
-        desired = 0
-    elif mode is Mode.REPLICATED:
-        desired = effective_replicas(view, service)
-    elif mode is Mode.REPLICATED_JOB:
-        desired = job_size(service.spec).concurrent
-    return TaskCounts(running=running, desired=desired, completed=completed)
 
 
 def list_tasks(view: View, filters: Filters) -> list[Task]:

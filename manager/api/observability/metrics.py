@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from itertools import accumulate
 
 from manager.api.backend import Backend
-from manager.control.list_filters import count_tasks
 from manager.control.operations import Operations
 from manager.ingress.certificates.inventory import Inventory
 from manager.orchestration.control_loop.statistics import PASS_BOUNDS, LoopStatistics
 from manager.orchestration.control_loop.table import TABLE
 from manager.replicas import is_asleep
 from manager.replication.status import volume_statuses
+from manager.serving import count_tasks
 from manager.view import View
 from shoal.model.api.metrics import Sample, sample
 from shoal.model.apps.versions import app_of

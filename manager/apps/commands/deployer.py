@@ -27,8 +27,9 @@ from manager.apps.intents.scale import scale_intent
 from manager.apps.plan.canary.planning import automatic_notices
 from manager.apps.plan.dry_run import forecast
 from manager.apps.plan.pipeline import Pipeline, Planned
-from manager.apps.plan.planner import Action, DeployPlan, ObjectStep
+from manager.apps.plan.planner import DeployPlan, ObjectStep
 from manager.apps.plan.start_checks import StartChecks
+from manager.apps.plan.steps import Action
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.git_deploys import check_wanted, is_from_git
 from manager.apps.records.history_store import existing_history, history_changes, read_history

@@ -13,7 +13,7 @@ from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.single_changes import Decide, SingleChanges
 from manager.apps.intents.fix import check_deploy_goes_on, fix_intent
 from manager.apps.intents.kinds import Fix
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.history_store import read_history
 from manager.apps.records.settings import SECRET, read_settings

@@ -5,14 +5,15 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
-from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.service_rollout import failure_of, progress_of, task_detail
 from manager.apps.specs.service_watch import ServiceWatch, Trouble
 from manager.apps.status.app import app_status
-from manager.control.list_filters import count_tasks
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.serving import count_tasks
 from manager.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock

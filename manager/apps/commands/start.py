@@ -7,7 +7,7 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.history_store import read_history
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.service_group import ServiceGroup

@@ -4,7 +4,7 @@ import posixpath
 import re
 from collections.abc import Collection, Iterator, Sequence
 
-from manager.apps.plan.planner import ServiceStep
+from manager.apps.plan.steps import ServiceStep
 from manager.apps.specs.spec_entries import environment_of
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.risks import RiskKind, RiskyChange

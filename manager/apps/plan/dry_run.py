@@ -10,7 +10,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.apps.plan.dry_run_copies import copy_reports
-from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.orchestration.control_loop.table import TABLE
 from manager.orchestration.orchestrator import node_health
 from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of

@@ -6,12 +6,11 @@ The checks are those of the Engine API. Nothing here awaits or writes.
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
-from enum import StrEnum
 
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.compose.app_spec import AppService, Dependency
+from manager.apps.compose.app_spec import AppService
 from manager.apps.intents.kinds import Restore, Rollback, Scale
 from manager.apps.plan.address_planning import (
     PlannedAddresses,
@@ -21,6 +20,7 @@ from manager.apps.plan.address_planning import (
 )
 from manager.apps.plan.name_clashes import name_clash_notices
 from manager.apps.plan.network_sizes import growth_changes
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.plan.version import VersionPlan, idle_rollback_notice
 from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes
@@ -48,7 +48,6 @@ from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
 from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
-from manager.orchestration.orchestrator.slots import compare_specs
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer
@@ -77,17 +76,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.validate.autoscaling import SCALE_FIELD
 from shoal.model.validate.secrets_and_configs import CONFIG_BYTES, SECRET_BYTES, check_spec
 from shoal.model.validate.spec_errors import plain_sentence
-from shoal.model.volumes.data_mounts import Storage, data_mounts
-
-
-class Action(StrEnum):
-    """A planned action on an object. A service is recreated if its mode changes."""
-
-    CREATE = "create"
-    UPDATE = "update"
-    RECREATE = "recreate"
-    REMOVE = "remove"
-    KEEP = "keep"
+from shoal.model.volumes.data_mounts import data_mounts
 
 
 class ObjectStep(msgspec.Struct, frozen=True):
@@ -102,45 +91,6 @@ class ObjectStep(msgspec.Struct, frozen=True):
         if not self.changes:
             return Action.KEEP
         return Action.CREATE if isinstance(self.changes[0], Create) else Action.UPDATE
-
-
-class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
-    """The planned action on one service.
-
-    Attributes:
-        before: the service at planning time.
-        is_at_once: its update replaces all tasks together. The rollout decides that.
-    """
-
-    action: Action
-    spec: ServiceSpec
-    before: Service | None
-    depends_on: tuple[Dependency, ...] = ()
-    credentials: str = ""
-    is_at_once: bool = False
-
-    @property
-    def replaces_tasks(self) -> bool:
-        return self.before is not None and not compare_specs(self.before.spec, self.spec)[0]
-
-    @property
-    def spec_change(self) -> tuple[ServiceSpec | None, ServiceSpec | None]:
-        """The spec before and after the step; None if the service does not exist."""
-        before = self.before.spec if self.before is not None else None
-        return before, self.spec if self.action is not Action.REMOVE else None
-
-    @property
-    def new_storage(self) -> list[Storage]:
-        """The named volumes and host paths that the service newly writes to."""
-        old = data_mounts(self.before.spec).values() if self.before is not None else ()
-        new = dict.fromkeys(data_mounts(self.spec).values())
-        return [storage for storage in new if storage not in old]
-
-    @property
-    def lost_storage(self) -> set[Storage]:
-        """The named volumes and host paths that an updated service no longer writes to."""
-        old = data_mounts(self.before.spec).values() if self.before is not None else ()
-        return set(old).difference(data_mounts(self.spec).values())
 
 
 class DeployPlan(msgspec.Struct, frozen=True, kw_only=True):

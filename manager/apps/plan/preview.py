@@ -8,7 +8,7 @@ import msgspec
 
 from manager.apps.files.value_masks import ValueMasks
 from manager.apps.plan.dry_run import service_forecast
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.service_risks import service_risks
 from manager.apps.specs.service_specs import named, resolved
 from manager.control.services import ServiceUpdate, changed_service

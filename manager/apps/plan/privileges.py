@@ -6,7 +6,8 @@ from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
 from manager.apps.files.withheld import withheld_variables
-from manager.apps.plan.planner import Action, DeployPlan
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action
 from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
 from manager.control.operations import Operations

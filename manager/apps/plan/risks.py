@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from manager.apps.intents.kinds import Deploy
-from manager.apps.plan.planner import Action, ServiceStep
 from manager.apps.plan.renamed_app import rename_risks
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.manual_edits import edits_of, undone_edits
 from manager.apps.render.target import Target
 from manager.apps.specs.service_risks import adopted_paths, service_risks

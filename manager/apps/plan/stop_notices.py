@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.apps.plan.planner import Action, DeployPlan
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import short_name

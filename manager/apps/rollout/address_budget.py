@@ -7,7 +7,7 @@ app updated together, most would get none, and their updates would time out.
 from collections import Counter
 from collections.abc import Iterable
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.orchestration.allocator.addresses import pools_by_family
 from manager.orchestration.allocator.network_growth import ipv4_capacity
 from manager.orchestration.orchestrator.readiness import readiness_of

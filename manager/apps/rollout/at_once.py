@@ -6,7 +6,7 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.rollout.address_budget import free_addresses
 from manager.apps.specs.service_specs import can_overlap, default_update_config

@@ -7,7 +7,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
-from manager.apps.plan.planner import Action
+from manager.apps.plan.steps import Action
 from manager.apps.records.history import is_of_settings
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.check_events import send_check

@@ -6,7 +6,7 @@ The turn is derived from the phases and the tasks, so a new leader needs no reco
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
 from manager.apps.specs.service_specs import has_same_tasks

@@ -6,7 +6,8 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix, Restore
-from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.git_deploys import consented_email
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.apps.plan.planner import Action
+from manager.apps.plan.steps import Action
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.status.app import service_status
 from manager.control.operations import Operations

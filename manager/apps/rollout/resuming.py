@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition, Dependency
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.logins import open_logins
 from manager.control.credentials import seal_registry_auth
 from manager.orchestration.orchestrator.readiness import update_state

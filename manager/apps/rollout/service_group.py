@@ -7,7 +7,7 @@ from manager.apps.plan.canary.live_changes import (
     is_undone_by_abort,
     with_dependencies,
 )
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.member_turns import member_turns
 from manager.apps.rollout.service_rollout import ServiceRollout

@@ -13,14 +13,13 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Condition
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.canary.standing import CanaryGate, CanaryStage
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.rollout.sleeping_services import OldVersionWake
 from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import ServiceWatch, Trouble, is_lack_of_room
-from manager.control.list_filters import count_tasks
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
@@ -29,6 +28,7 @@ from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep
+from manager.serving import count_tasks
 from manager.sidecars import is_healthy
 from manager.stop_times import stop_limit
 from manager.view import View, is_stopped

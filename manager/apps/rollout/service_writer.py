@@ -12,7 +12,8 @@ from datetime import datetime
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.apps.plan.planner import Action, ServiceStep, service_change
+from manager.apps.plan.planner import service_change
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written

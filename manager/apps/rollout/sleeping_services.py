@@ -6,7 +6,7 @@ Without an old task there is no rolling update, so nothing to roll back to and n
 from datetime import datetime, timedelta
 from functools import partial
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.control.waking import waking
 from manager.orchestration.orchestrator.slots import ended_by_itself

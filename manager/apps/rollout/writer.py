@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.apps.plan.planner import ServiceStep
+from manager.apps.plan.steps import ServiceStep
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history_store import history_changes
 from manager.apps.records.observation import observed, with_unanswered

@@ -7,7 +7,6 @@ from manager.apps.records.versions import stored_versions
 from manager.apps.status.canaries import running_canary
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
-from manager.control.list_filters import count_tasks
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.readiness import (
     NO_NODE,
@@ -20,7 +19,7 @@ from manager.orchestration.orchestrator.readiness import (
 from manager.orchestration.orchestrator.slots import creation_order, unreachable
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.replicas import is_asleep
-from manager.serving import is_down, is_unhealthy
+from manager.serving import count_tasks, is_down, is_unhealthy
 from manager.view import (
     View,
     awaits_take_over,

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from manager.apps.plan.planner import Action
+from manager.apps.plan.steps import Action
 from manager.replicas import effective_replicas
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion, VersionState, app_of

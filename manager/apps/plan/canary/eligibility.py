@@ -1,6 +1,6 @@
 """Decides which updates get a canary. Pure."""
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.specs.service_specs import can_overlap
 from manager.ingress.traefik_service import active_settings
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state

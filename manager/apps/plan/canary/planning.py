@@ -17,7 +17,8 @@ from manager.apps.plan.canary.eligibility import (
 from manager.apps.plan.canary.live_changes import hold_risks, risks_before_build
 from manager.apps.plan.dry_run import Simulation
 from manager.apps.plan.node_versions import old_nodes
-from manager.apps.plan.planner import Action, DeployPlan, ServiceStep
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.apps.status.canaries import canaries_of, ended_hold_notices, uncounted_nodes
 from manager.control.operations import Operations

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
-from manager.apps.plan.planner import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.render.target import Target
 from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.slots import compare_specs, creation_order

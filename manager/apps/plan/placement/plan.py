@@ -15,7 +15,8 @@ from manager.apps.plan.placement.path_needs import PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import PathOutcome, node_names
 from manager.apps.plan.placement.port_needs import PortNeeds
 from manager.apps.plan.placement.room import Room
-from manager.apps.plan.planner import Action, DeployPlan
+from manager.apps.plan.planner import DeployPlan
+from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
 from manager.apps.specs.path_lines import PathLine, merged_lines
 from manager.store.tables import Tables

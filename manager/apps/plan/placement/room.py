@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 
 from manager.apps.plan.placement.members import Member, staying_tasks
-from manager.apps.plan.planner import ServiceStep
+from manager.apps.plan.steps import ServiceStep
 from manager.orchestration.scheduler.filters import demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.pipeline import refusal, relevant_filters

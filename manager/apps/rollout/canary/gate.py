@@ -13,14 +13,14 @@ from manager.apps.plan.canary.eligibility import (
     why_settings_are_unused,
 )
 from manager.apps.plan.canary.planning import require_canary_nodes
-from manager.apps.plan.planner import ServiceStep
+from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.canary.standing import CanaryStage, CanaryStanding
 from manager.apps.status.canaries import progress_detail
 from manager.control.credentials import registry_auth_of, seal_registry_auth
-from manager.control.list_filters import count_tasks
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.orchestration.orchestrator.canary_ends import in_phase
+from manager.serving import count_tasks
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.apps import ServiceFailure

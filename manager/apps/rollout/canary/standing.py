@@ -5,7 +5,7 @@ from typing import Protocol
 
 import msgspec
 
-from manager.apps.plan.planner import ServiceStep
+from manager.apps.plan.steps import ServiceStep
 from shoal.model.api.apps import ServiceFailure
 
 

@@ -1,0 +1,60 @@
+"""What a plan does to one service. Pure."""
+
+from enum import StrEnum
+
+import msgspec
+
+from manager.apps.compose.app_spec import Dependency
+from manager.orchestration.orchestrator.slots import compare_specs
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.data_mounts import Storage, data_mounts
+
+
+class Action(StrEnum):
+    """A planned action on an object. A service is recreated if its mode changes."""
+
+    CREATE = "create"
+    UPDATE = "update"
+    RECREATE = "recreate"
+    REMOVE = "remove"
+    KEEP = "keep"
+
+
+class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
+    """The planned action on one service.
+
+    Attributes:
+        before: the service at planning time.
+        is_at_once: its update replaces all tasks together. The rollout decides that.
+    """
+
+    action: Action
+    spec: ServiceSpec
+    before: Service | None
+    depends_on: tuple[Dependency, ...] = ()
+    credentials: str = ""
+    is_at_once: bool = False
+
+    @property
+    def replaces_tasks(self) -> bool:
+        return self.before is not None and not compare_specs(self.before.spec, self.spec)[0]
+
+    @property
+    def spec_change(self) -> tuple[ServiceSpec | None, ServiceSpec | None]:
+        """The spec before and after the step; None if the service does not exist."""
+        before = self.before.spec if self.before is not None else None
+        return before, self.spec if self.action is not Action.REMOVE else None
+
+    @property
+    def new_storage(self) -> list[Storage]:
+        """The named volumes and host paths that the service newly writes to."""
+        old = data_mounts(self.before.spec).values() if self.before is not None else ()
+        new = dict.fromkeys(data_mounts(self.spec).values())
+        return [storage for storage in new if storage not in old]
+
+    @property
+    def lost_storage(self) -> set[Storage]:
+        """The named volumes and host paths that an updated service no longer writes to."""
+        old = data_mounts(self.before.spec).values() if self.before is not None else ()
+        return set(old).difference(data_mounts(self.spec).values())
