@@ -174,7 +174,7 @@ class ManagerParts:
         self.steadiness = Steadiness(kv, memory, self.commit, clock, node)
         self.lease = lease = ManagerLease(kv, rng, self.steadiness.session_ttl)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
-        self._statuses = StatusWriter(kv, memory)
+        self._statuses = StatusWriter(kv, memory, sealer)
         networks = NetworkAssignments()
         self.draining = blueprint.draining(kv, memory, self.sessions, lease, networks, node)
         ingress = IngressDelivery(memory, sealer)

@@ -33,7 +33,7 @@ from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.router import handles
 from shoal.common.engine_http.versions import Version
 from shoal.common.linux.disk_space import full_disk_warning
-from shoal.common.outbound.masked_urls import mask_credentials
+from shoal.common.masked_text import mask_credentials
 from shoal.common.outbound.proxies import proxy_variable
 from shoal.model.api import docker_routes
 from shoal.model.api.self_test import MEMORY_REMEDY

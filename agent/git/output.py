@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from agent.runtime.runtime import STDERR, STDOUT
 from shoal.common.clock import Clock
 from shoal.common.error_text import printable, printable_lines, shortened
-from shoal.common.outbound.masked_urls import MASK, mask_passwords
+from shoal.common.masked_text import MASK, TextMask, mask_passwords
 from shoal.model.errors import ResourceExhausted
 from shoal.model.git import limits
 from shoal.model.git.jobs import DeployCommit, Failed, GitEvent, GitJob, GitResult, LogLine
@@ -28,7 +28,7 @@ class JobOutput:
         self._changed = changed
         token = job.work.token if isinstance(job.work, DeployCommit) else ""
         secrets = (token, job.remote.password, *job.remote.private_key.splitlines())
-        self._secrets = tuple(filter(None, secrets))
+        self._mask = TextMask(dict.fromkeys(secrets, MASK), everywhere=True)
         self._unfinished = {STDOUT: b"", STDERR: b""}
         self._lines: list[LogLine] = []
         self._last: deque[LogLine] = deque(maxlen=_LAST_LINES)
@@ -79,6 +79,4 @@ class JobOutput:
             self._lines.append(line)
 
     def _masked(self, text: str) -> str:
-        for secret in self._secrets:
-            text = text.replace(secret, MASK)
-        return mask_passwords(text)
+        return mask_passwords(self._mask.apply(text))

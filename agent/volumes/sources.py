@@ -19,7 +19,7 @@ from typing_extensions import override
 from agent.task_delays import MOUNT_SECONDS
 from shoal.common.linux import libc
 from shoal.common.linux.programs import run_program
-from shoal.common.outbound.masked_urls import mask_passwords
+from shoal.common.masked_text import TextMask, mask_passwords
 from shoal.model.errors import InvalidArgument
 from shoal.model.volumes.local_volumes import is_network_filesystem
 
@@ -73,12 +73,10 @@ class MountSource(msgspec.Struct, frozen=True, kw_only=True):
 
     def mask_passwords(self, text: str) -> str:
         """Mask this mount's passwords in a text, such as the output of mount(8)."""
-        for option in self.options:
-            name, _, value = option.partition("=")
-            if name.lower() in _PASSWORD_OPTIONS and value:
-                for part in filter(None, value.split(",,")):
-                    text = text.replace(part, MASK)
-        return mask_passwords(text, MASK)
+        options = (option.partition("=") for option in self.options)
+        passwords = (value for name, _, value in options if name.lower() in _PASSWORD_OPTIONS)
+        parts = {part: MASK for password in passwords for part in password.split(",,")}
+        return mask_passwords(TextMask(parts, everywhere=True).apply(text), MASK)
 
 
 def source_of(

@@ -12,17 +12,21 @@ from functools import partial
 
 import msgspec
 import structlog
+from msgspec.structs import replace
 
 from manager.store import activity_log
 from manager.store.codec import encode
 from manager.store.commit import Prepared, write
+from manager.store.encryption import Sealer
 from manager.store.keys import object_key, session_key, status_key
 from manager.store.kv import KV, ModRevisionIs, Put
 from manager.store.memory import Memory
 from manager.store.mutation import attempt
+from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.versions import app_of
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.objects import TaskStatus
+from shoal.model.objects import Task, TaskStatus
 
 _log = structlog.get_logger(__name__)
 
@@ -46,9 +50,10 @@ class _Waiting(msgspec.Struct):
 class StatusWriter:
     """Stores the reports from all sessions of this manager."""
 
-    def __init__(self, kv: KV, memory: Memory) -> None:
+    def __init__(self, kv: KV, memory: Memory, sealer: Sealer) -> None:
         self._send = partial(attempt, kv)
         self._memory = memory
+        self._sealer = sealer
         self._waiting: list[_Waiting] = []
         self._woken = asyncio.Event()
 
@@ -100,7 +105,8 @@ class StatusWriter:
         known = self._memory.revision >= report.session_revision
         if known and (session is None or session.revision != report.session_revision):
             return None
-        if report.status.state < task.status.state or report.status == task.status:
+        status = self._masked(task, report.status)
+        if status.state < task.status.state or status == task.status:
             return None
         guard = session_key(report.node).encode()
         key = status_key(report.task)
@@ -114,7 +120,17 @@ class StatusWriter:
                 ModRevisionIs(key.encode(), stored.revision if stored is not None else 0),
             ],
             [
-                Put(key.encode(), encode(report.status)),
-                *activity_log.of_status(task, report.status, node),
+                Put(key.encode(), encode(status)),
+                *activity_log.of_status(task, status, node),
             ],
         )
+
+    def _masked(self, task: Task, status: TaskStatus) -> TaskStatus:
+        """Mask stored values in an error, which may quote a command or a mount's options."""
+        app = app_of(task.service_spec.labels) if status.err else ""
+        if not app or self._memory.keyed(AppSettings, app) is None:
+            return status
+        from manager.stored_values import StoredValues  # not needed by an idle manager
+
+        mask = StoredValues(self._memory, self._sealer, [app], [task.service_spec]).masked
+        return replace(status, err=mask(status.err), message=mask(status.message))

@@ -13,7 +13,7 @@ from manager.access.ownership import image_apps
 from manager.access.visible_objects import VisibleObjects
 from manager.store.tables import Tables
 from shoal.common.engine_http.client import Response
-from shoal.common.engine_http.masking import MaskedStream
+from shoal.common.engine_http.masking import MaskedStream, masked
 from shoal.model.api import docker_routes as docker
 from shoal.model.api.route import Route, Scope
 from shoal.model.apps.versions import app_of
@@ -136,6 +136,11 @@ class _Filter:
     def _cleaned(self, value: Any) -> Any:
         if self._route in (docker.NETWORK_INSPECT, docker.NETWORK_LIST) and "Id" in value:
             value = {k: v for k, v in value.items() if k != "Services"} | {"Containers": {}}
+        if self._route is docker.INFO:  # has the options of the cluster's log driver
+            value = masked(value)
+        if self._route is docker.CONTAINER_INSPECT and (host := value.get("HostConfig")):
+            # A task inherits those options.
+            value = value | {"HostConfig": host | masked({"LogConfig": host.get("LogConfig")})}
         if self._route is docker.IMAGE_INSPECT and "Id" in value:
             value = value | {
                 key: self._own_names(value[key]) for key in ("RepoTags", "RepoDigests")

@@ -21,6 +21,7 @@ from manager.git.jobs import answer_of, result_of
 from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
 from manager.store.keyed_changes import put
+from manager.stored_values import StoredValues
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
@@ -36,6 +37,7 @@ from shoal.model.git.jobs import (
     ListBranches,
     Remote,
 )
+from shoal.model.git.reviews import review_scope
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 
 _LOOK_SECONDS = 180.0
@@ -178,14 +180,23 @@ class Sources:
             known_inputs=branch.earlier.inputs if branch.earlier else "",
         )
 
+        apps = (branch.app, review_scope(source.app)) if branch.is_review else (branch.app,)
+        values = StoredValues(self._memory, self._sealer, apps)
+
         def receive(event: GitEvent) -> None:
-            run.log.add(line.text for line in event.lines)
+            if event.inputs or event.result:  # the job has read the variables since its start
+                values.read()
+            if event.lines:
+                run.log.add([values.masked("\n".join(line.text for line in event.lines))])
             if event.commit or event.inputs:
                 run.commit, run.inputs = event.commit or run.commit, event.inputs or run.inputs
                 self._wake()
 
         job = GitJob(remote_of(self._sealer, source), work)
-        run.result = await result_of(self._run_job, job, receive)
+        result = await result_of(self._run_job, job, receive)
+        if isinstance(result, Failed):
+            result = replace(result, message=values.masked(result.message))
+        run.result = result
 
     def _wake(self) -> None:
         self._context.jobs.start("wake", partial(asyncio.sleep, 0))

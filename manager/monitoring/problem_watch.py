@@ -27,7 +27,7 @@ from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import caller_sees, current_caller
-from shoal.model.api.problems import Problem
+from shoal.model.api.problems import OF_GIT, Problem
 from shoal.model.errors import Unavailable
 from shoal.model.git.sources import GitBranch
 from shoal.model.ids import ServiceID, TaskID
@@ -153,12 +153,21 @@ class ProblemWatch:
                 git_logs=self._git_logs(),
             )
             if len(suspects) < _MANY_SUSPECTS:
-                problems = diagnose(self._view, suspects, facts)
+                problems = self._diagnosed(suspects, facts)
             else:
                 problems = await self._view.read_in_thread(
-                    lambda: diagnose(self._view, suspects, facts)
+                    lambda: self._diagnosed(suspects, facts)
                 )
             return visible_problems(self._view, problems)
+
+    def _diagnosed(self, suspects: Sequence[Standing], facts: Facts) -> tuple[Problem, ...]:
+        """Return the problems, without stored values: viewers and alert channels get them."""
+        problems = diagnose(self._view, suspects, facts)
+        if not any(problem.task_id or problem.id.startswith(OF_GIT) for problem in problems):
+            return problems
+        from manager.stored_values import masked_problem  # not needed by an idle manager
+
+        return tuple(masked_problem(self._view, self._operations.sealer, p) for p in problems)
 
     def _git_logs(self) -> dict[str, tuple[str, ...]]:
         """Return the last lines of failed deploys from git, by app. Viewers may read none."""

@@ -117,4 +117,5 @@ def _failure(check: HealthCheck) -> str:
 
 def _plain(line: str) -> str:
     """Shorten a line, and remove colours and other control characters."""
-    return _CONTROL.sub("", line[:LINE_LENGTH])
+    shown = line if len(line) <= LINE_LENGTH else f"{line[: LINE_LENGTH - 1]}…"
+    return _CONTROL.sub("", shown)

@@ -24,7 +24,7 @@ from agent.build.builder.source_reader import Origin
 from agent.build.builder.sources import Source
 from agent.images.image import Image
 from agent.runtime.oci import rootfs
-from shoal.common.outbound.masked_urls import mask_passwords
+from shoal.common.masked_text import mask_passwords
 from shoal.model.dockerfile.context_paths import source_paths
 from shoal.model.dockerfile.file_modes import FileMode, parse_file_mode
 from shoal.model.dockerfile.heredocs import Heredoc

@@ -20,7 +20,7 @@ from agent.runtime.oci.rootfs import open_inside
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.git.program import FETCH, run_git
 from shoal.common.linux.background_work import OUT_OF_MEMORY, Rank, ranked_program
-from shoal.common.outbound.masked_urls import mask_passwords
+from shoal.common.masked_text import mask_passwords
 from shoal.model.errors import InvalidArgument, ResourceExhausted, Unimplemented
 from shoal.model.formats.numbers import parse_bool
 

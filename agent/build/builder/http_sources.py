@@ -14,8 +14,8 @@ import aiohttp
 from yarl import URL
 
 from shoal.common.aio.uninterrupted import open_in_thread
+from shoal.common.masked_text import mask_passwords
 from shoal.common.outbound.http_client import failure_reason, http_session, send_request
-from shoal.common.outbound.masked_urls import mask_passwords
 from shoal.model.errors import InvalidArgument, NotFound, ResourceExhausted, Unavailable
 
 _CHUNK = 1 << 18

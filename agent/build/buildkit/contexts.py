@@ -19,7 +19,7 @@ from agent.build.buildkit.kept_contexts import KeptContexts
 from agent.build.buildkit.options import Options
 from agent.build.buildkit.progress import BuildProgress
 from agent.build.buildkit.remote_sources import NO_POLICIES, POLICY_SUFFIX, UPLOAD, fetch_source
-from shoal.common.outbound.masked_urls import mask_passwords
+from shoal.common.masked_text import mask_passwords
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.dockerignore import clean_patterns
 from shoal.model.formats.numbers import parse_bool

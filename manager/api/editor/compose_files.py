@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 from urllib.parse import quote
 
+import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
@@ -20,7 +21,6 @@ from manager.apps.commands.editor import EditedFiles, Editor, EditorSettings, ba
 from manager.apps.commands.editor_settings import editor_settings, value_masks
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.files.masked_specs import has_driver_options, masked_spec
 from manager.apps.files.value_masks import ValueMasks
 from manager.apps.files.withheld import withheld_variables
 from manager.apps.intents.kinds import Edit, Rollback
@@ -38,6 +38,7 @@ from manager.store.tables import Tables, tables_of
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.common.engine_http.masking import masked_volume_options
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import DeployRequest, RollbackRequest
@@ -335,8 +336,12 @@ def _specs(app: AppSpec) -> list[ServiceSpec]:
 
 
 def _visible(spec: ServiceSpec) -> ServiceSpec:
-    """Return the spec, with sensitive values masked for non-admin callers."""
-    return masked_spec(spec) if caller_is_limited() else spec
+    """Mask volume driver options for non-admins, who cannot write such a spec back."""
+    if not caller_is_limited():
+        return spec
+    return msgspec.convert(
+        masked_volume_options(msgspec.json.decode(msgspec.json.encode(spec))), ServiceSpec
+    )
 
 
 def _visible_services(services: Iterable[Service]) -> list[Service]:
@@ -345,4 +350,5 @@ def _visible_services(services: Iterable[Service]) -> list[Service]:
 
 def _is_hidden(kept: WrittenProject | None) -> bool:
     """Whether to hide stored Compose files with driver options from a non-admin."""
-    return kept is not None and caller_is_limited() and has_driver_options(kept)
+    texts = kept.texts.values() if kept is not None and caller_is_limited() else ()
+    return any("driver_opts" in text for text in texts)

@@ -60,13 +60,13 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.common.engine_http.callers import current_caller
+from shoal.common.masked_text import masking_errors
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.apps import DeployRequest, Plan, Progress, RollbackRequest
 from shoal.model.apps.ledger import FAILED
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
-from shoal.model.apps.settings import without_values
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.apps.warnings import warning_notices, warnings_in, warnings_last
 from shoal.model.changes import Change, Create, Group
@@ -104,10 +104,8 @@ class Deployer:
     async def project(self, app: str, request: DeployRequest) -> Deploy:
         """Return the intent to deploy a project, with its images pinned."""
         request, source = await self._with_stored_secrets(app, request)
-        try:
+        with masking_errors(request.variables.stored):
             spec, binds = await self._binds(app, request).resolved()
-        except InvalidArgument as error:
-            raise without_values(error, request.variables.stored) from None
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
         intent = deploy_intent(self._memory, spec, request)
         intent = replace(
@@ -130,7 +128,8 @@ class Deployer:
     async def bind_roots(self, app: str, request: DeployRequest) -> list[BindRoot]:
         """Return the paths of the project whose files a deploy needs."""
         request, _ = await self._with_stored_secrets(app, request)
-        return await self._binds(app, request).roots()
+        with masking_errors(request.variables.stored):
+            return await self._binds(app, request).roots()
 
     async def _with_stored_secrets(
         self, app: str, request: DeployRequest

@@ -24,6 +24,7 @@ from manager.apps.specs.service_specs import named
 from manager.view import View
 from shoal.common.compose.without_folder import spelled_out_secrets
 from shoal.common.engine_http.masking import MASKED
+from shoal.common.masked_text import masking_errors
 from shoal.model.api.services import Source
 from shoal.model.apps.compose_files import WrittenProject
 from shoal.model.apps.settings import ProjectVariables
@@ -155,7 +156,8 @@ class Editor:
             )
         if not self.app:
             _check_single(after.files.document, short_name(self._stored[0]))
-        intent = edit_intent(self._view, before.files, after.files)
+        with masking_errors(self._settings.variables.stored, self._settings.applied.values):
+            intent = edit_intent(self._view, before.files, after.files)
         specs = {spec.name: spec for spec in self._stored if spec.name not in intent.removed}
         specs |= {name: service.spec for name, service in intent.app.services.items()}
         masks = self._settings.masks
@@ -190,7 +192,8 @@ class Editor:
 
     def _read(self, project: WrittenProject) -> _Reading:
         variables, applied = self._settings.variables, self._settings.applied
-        files, reader = read_project(project, variables, applied, self._stored)
+        with masking_errors(variables.stored, applied.values):
+            files, reader = read_project(project, variables, applied, self._stored)
         return _Reading(project, files, reader.interpolator.unset)
 
     def _sources(self, edited: _Reading) -> dict[str, ServiceSource]:

@@ -13,6 +13,7 @@ from typing_extensions import override
 
 from shoal.common.compose.defaults import used_resources, with_defaults
 from shoal.common.compose.without_folder import KeptReader, definitions, spelled_out_secrets
+from shoal.common.masked_text import masking_errors
 from shoal.model.api.new_apps import NewApp
 from shoal.model.apps.compose_files import MAX_BYTES, NOT_KEPT, WrittenProject
 from shoal.model.compose.compose_text import document_text
@@ -71,7 +72,8 @@ def read_pasted(
     written.encoded()  # raises if it is too large to store
     reader = _Reader(written)
     try:
-        loaded = reader.document()
+        with masking_errors(values):
+            loaded = reader.document()
     except InvalidArgument:
         if missing := {*reader.interpolator.unset, *_required_variables(reader, values)}:
             return PastedProject(written=written, missing_variables=tuple(sorted(missing)))

@@ -35,9 +35,10 @@ from manager.apps.specs.spec_entries import (
 )
 from manager.apps.state.app_state import AppState
 from manager.view import View
+from shoal.common.masked_text import masking_errors
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.names import service_key
-from shoal.model.apps.settings import secret_name, without_values
+from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
@@ -148,12 +149,8 @@ class Refresher:
         if (changed or has_new_secrets or dropped or tied) and uses != Uses(
             at_deploy=uses.at_deploy
         ):
-            try:
+            with masking_errors(self.settings.of_service(spec.name).values):
                 result, written = self._from_files(result, old, peers, changed)
-            except InvalidArgument as error:
-                raise without_values(
-                    error, self.settings.of_service(spec.name).values
-                ) from None
         own = environment_of(result.spec)
         entries: dict[str, str | None] = {
             name: written.get(name)

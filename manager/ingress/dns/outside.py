@@ -79,10 +79,11 @@ class DnsOutside:
         except OSError as error:
             return Outcome(error=f"cannot start the process that calls {where}: {error}")
         if process.returncode:
+            from shoal.common.masked_text import TextMask  # not needed by an idle manager
+
             last = said.decode(errors="replace").strip().rpartition("\n")[2]
-            last = last.replace(
-                access.credential.rpartition(":")[2] or access.credential, "***"
-            )
+            secret = access.credential.rpartition(":")[2] or access.credential
+            last = TextMask({secret: "***"}, everywhere=True).apply(last)
             ended = f"the process that calls {where} ended with status {process.returncode}"
             return Outcome(error=printable(f"{ended}: {last}" if last else ended))
         return msgspec.json.decode(output, type=Outcome)

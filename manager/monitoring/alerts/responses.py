@@ -46,12 +46,12 @@ def _reason(document: dict[str, Any]) -> str:
 
 def _masked(text: str, spec: ChannelSpec) -> str:
     """Mask the channel's password and URL parts in an error, which viewers can read."""
+    from shoal.common.masked_text import TextMask  # not needed by an idle manager
+
     url = URL(spec.url, encoded=True)
     parts = [*url.raw_parts, *re.findall(r"=([^&]*)", url.raw_query_string)]
     parts += [piece for part in parts for piece in re.split(r"[:@]", unquote(part))]
     secrets = {part for part in parts if len(part) >= _MIN_CREDENTIAL}
     secrets |= {url.raw_path, url.path, url.raw_query_string, spec.secret}
     secrets.add(base64_of(f"{spec.user}:{spec.secret}"))
-    for secret in sorted(secrets - {"", "/"}, key=len, reverse=True):
-        text = text.replace(secret, "***")
-    return text
+    return TextMask(dict.fromkeys(secrets - {"/"}, "***"), everywhere=True).apply(text)

@@ -42,6 +42,7 @@ from shoal.cli.watch.rules import Rule, watch_rules
 from shoal.cli.watch.watcher import Deployment, Running, watch
 from shoal.common.compose.file_reader import STDIN
 from shoal.common.error_text import printable
+from shoal.common.masked_text import masking_errors
 from shoal.model.api.apps import DeployRequest, Plan, Verdict
 from shoal.model.api.review_apps import ReviewRequest
 from shoal.model.api.shoal_routes import APP_PLAN, INGRESS_STATUS
@@ -263,14 +264,15 @@ async def _build_and_apply(
         if request.unbuilt or files.needs_upload or rollout.confirmed:
             plan = await _plan(rollout.client, project, request)
             await rollout.confirm_risks(plan.risks, display)
-        built = await build_images(
-            rollout.client,
-            project,
-            names,
-            display,
-            no_cache=options.no_cache,
-            pull=options.pull,
-        )
+        with masking_errors(project.variables.stored):
+            built = await build_images(
+                rollout.client,
+                project,
+                names,
+                display,
+                no_cache=options.no_cache,
+                pull=options.pull,
+            )
         if _publishes_exposed_ports(project):
             exposed = built[implied_project.SERVICE].exposed_ports
             project = implied_project.with_published_ports(project, exposed)

@@ -12,9 +12,9 @@ from shoal.cli.compose.local_files import LocalFiles
 from shoal.cli.compose.project import Project, ProjectOptions
 from shoal.cli.compose.project_name import name_despite_errors
 from shoal.common.compose.file_reader import Files
+from shoal.common.masked_text import masking_errors
 from shoal.model.api.app_settings import SettingsList
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
-from shoal.model.apps.settings import without_values
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.wording import first_names
 
@@ -61,10 +61,11 @@ class ProjectFolder:
             stored_secrets=frozenset(secret.name for secret in settings.secrets),
             untrusted=frozenset(name for name in stored if not variables[name].by_admin),
         )
-        try:
-            project = load_project(options, self.files)
-        except InvalidArgument as error:
-            raise without_values(_with_advice(error) if stored else error, stored) from None
+        with masking_errors(stored):
+            try:
+                project = load_project(options, self.files)
+            except InvalidArgument as error:
+                raise (_with_advice(error) if stored else error) from None
         local, used = self.found.variables, project.variables.stored
         if names := sorted(name for name in used if local.get(name, used[name]) != used[name]):
             warning = (

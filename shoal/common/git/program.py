@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from shoal.common.aio.child_processes import child_process
-from shoal.common.outbound.masked_urls import mask_passwords
+from shoal.common.masked_text import mask_passwords
 from shoal.model.errors import InvalidArgument
 
 NOBODY = 65534

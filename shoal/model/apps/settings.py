@@ -138,21 +138,3 @@ def check_not_withheld(text: str, names: Iterable[str]) -> None:
 
 def label_notice(name: str, service: str) -> str:
     return f"{name} is in a label of service {service}, which viewers can read"
-
-
-def without_values(error: InvalidArgument, values: Mapping[str, str]) -> InvalidArgument:
-    r"""Return an error in which `${NAME}` stands for the value of each variable.
-
-    >>> str(without_values(InvalidArgument("not 'a\\nb'"), {"PORT": "a\nb", "N": "o"}))
-    "not '${PORT}'"
-    """
-    names = {repr(value): f"'${{{name}}}'" for name, value in values.items() if value}
-    for name, value in values.items():
-        if len(value) >= MIN_MASKED_LENGTH:
-            names |= dict.fromkeys((value, repr(value)[1:-1]), f"${{{name}}}")
-    if not names:
-        return error
-    found = re.compile("|".join(map(re.escape, sorted(names, key=len, reverse=True))))
-    lines = error.refusals or (str(error),)
-    masked = [found.sub(lambda match: names[match[0]], line) for line in lines]
-    return error if masked == list(lines) else InvalidArgument.listing(masked)

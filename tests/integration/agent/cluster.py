@@ -22,6 +22,7 @@ from manager.dispatcher.service import ACCESS, Dispatcher
 from manager.dispatcher.sessions import Sessions
 from manager.dispatcher.status import StatusWriter
 from manager.store.commit import Commit
+from manager.store.encryption import Sealer
 from manager.store.feed import Feed
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
@@ -157,7 +158,7 @@ class Lab:
         manager_lease = ManagerLease(store, random.Random(3))
         barrier = ReadBarrier(store, self.memory.wait_for)
         sessions = Sessions(store, self.memory, barrier, manager_lease, node, CLOCK, self.ids)
-        statuses = StatusWriter(store, self.memory)
+        statuses = StatusWriter(store, self.memory, Sealer(b"k" * 32))
         parts = NetworkAssignments()
         draining = DrainingUpdates(store, self.memory, sessions, manager_lease, parts, node)
         writer = StoreWriter(store, self.memory, barrier, self.ids)

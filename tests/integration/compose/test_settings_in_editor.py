@@ -1,5 +1,6 @@
 """The editor and its previews: they show no stored value, and an edit loses none."""
 
+import pytest
 from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
@@ -8,6 +9,7 @@ from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import stored_versions
 from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import named
+from shoal.model.errors import InvalidArgument
 from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.unit.manager.apps.app_cluster import APP
 
@@ -98,3 +100,12 @@ async def test_earlier_spec_of_one_service_gets_the_current_values(app: Settings
     spec, notices = restored_spec(view, app.operations.sealer, named(view, [old])[0])
     assert spec.task_template.container_spec.args[-1] == "hush-new$"
     assert notices[0].endswith("that version: variable PASSWORD, secret other")
+
+
+@with_app
+async def test_refused_edit_shows_no_stored_value(app: SettingsApp):
+    await deployed(app)
+    for key in ("stop_grace_period", "stop_signal", "working_dir"):
+        with pytest.raises(InvalidArgument, match=r"\$\{PASSWORD\}") as raised:
+            await edit(app, "image: web:1", f"image: web:1\n    {key}: ${{PASSWORD}}")
+        assert "hush" not in str(raised.value)

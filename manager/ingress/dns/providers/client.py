@@ -11,6 +11,7 @@ from manager.ingress.dns.providers.timer import Timer
 from manager.ingress.dns.settings import Access
 from manager.ingress.dns.zone_edits import OWNERS, Edit, RecordSet
 from manager.ingress.dns.zone_jobs import ProviderFailed, ProviderUnavailable
+from shoal.common.masked_text import TextMask
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.dns_records import TTL_SECONDS
 
@@ -121,8 +122,8 @@ class Client:
             yield
         except Exception as error:
             reason = " ".join(f"{str(error) or type(error).__name__}".split())
-            for secret in (access.credential, access.credential.rpartition(":")[2]):
-                reason = reason.replace(secret, "***") if secret else reason
+            secrets = (access.credential, access.credential.rpartition(":")[2])
+            reason = TextMask(dict.fromkeys(secrets, "***"), everywhere=True).apply(reason)
             where = access.server or access.provider
             message = f"cannot {verb} {access.zone} at {where}: {reason[:_MAX_ERROR]}"
             if isinstance(error, ProviderUnavailable):

@@ -22,6 +22,7 @@ from manager.dispatcher.sessions import Sessions
 from manager.dispatcher.status import StatusWriter
 from manager.store.codec import encode
 from manager.store.commit import Commit
+from manager.store.encryption import Sealer
 from manager.store.feed import Feed
 from manager.store.keys import ROOT, status_key
 from manager.store.kv import Prefix, Put
@@ -84,7 +85,7 @@ class Manager:
         self.sessions = Sessions(
             self.kv, self.memory, barrier, self.manager_lease, self.node, CLOCK, ids
         )
-        self.statuses = StatusWriter(self.kv, self.memory)
+        self.statuses = StatusWriter(self.kv, self.memory, Sealer(b"k" * 32))
         parts = NetworkAssignments()
         self.draining = DrainingUpdates(
             self.kv, self.memory, self.sessions, self.manager_lease, parts, self.node

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from manager.dispatcher.status import Report, StatusWriter
 from manager.store.codec import encode, encode_object
+from manager.store.encryption import Sealer
 from manager.store.kv import DeleteRange, Put
 from shoal.model.changes import Delete
 from shoal.model.ids import NodeID, TaskID
@@ -35,7 +36,7 @@ def report(revision: int, state: S, since: float = 1, task: str = "t1") -> Repor
 
 
 async def store(made: ManagerStore, *reports: Report) -> None:
-    writer = StatusWriter(made.kv, made.memory)
+    writer = StatusWriter(made.kv, made.memory, Sealer(b"k" * 32))
     async with asyncio.TaskGroup() as group:
         running = group.create_task(writer.run())
         await writer.store(reports)

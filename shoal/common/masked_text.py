@@ -1,0 +1,182 @@
+"""Masks credentials and stored values in messages. Pure."""
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from typing import NamedTuple
+from urllib.parse import quote, quote_plus, unquote
+
+from shoal.model.errors import ClusterError, InvalidArgument
+
+MASK = "xxxxx"
+"""What Docker shows instead of a password."""
+
+_PASSWORD = re.compile(r"(?<=//)([^/?#:@]*):([^/]*)(?=@)")
+_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]*")
+_URL_DELIMITERS = "/?:@!$&'()*+,;=%"
+
+_COMMON = frozenset({"true", "false", "null", "none", "localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104
+_WORD_OR_NUMBER = re.compile(r"[A-Za-z][a-z]{,10}|[A-Z]{,11}|[0-9]{,7}")
+_MIN_LENGTH = 4
+_DISTINCT_LENGTH = 8
+"""A value of this length is not part of another word by chance."""
+_BEFORE_WORD = re.compile(r"(?:\A|[^A-Za-z0-9]|%[0-9A-F]{2}|\\[nrt])\Z")
+_AFTER_WORD = re.compile(r"(?![A-Za-z0-9])")
+_AS_VALUE = re.compile(r"""(['"])#\\*\1|=#(?![\w-])|/#(?![\w.-]|:\S)|:#@""")
+"""The places of a word or number, written `#`, in which it is not part of a sentence."""
+
+_CUT = re.compile(r" \[\.\.\.\] |\.\.\.|…")
+_END_AT_CUT, _END_OF_LONG_VALUE = 12, 32
+_REST_OF_WORD = re.compile(r"""[^\s'"]*""")
+
+
+def mask_passwords(text: str, mask: str = MASK) -> str:
+    """Mask the password of every `//user:password@host` in a text."""
+    return _PASSWORD.sub(rf"\1:{mask}", text)
+
+
+def mask_credentials(address: str) -> str:
+    """Mask user and password in a proxy URL, which may lack a scheme."""
+    scheme, separator, rest = address.rpartition("://")
+    credentials, at, host = rest.rpartition("@")
+    return f"{scheme}{separator}{MASK}:{MASK}@{host}" if at and credentials else address
+
+
+class _Match(NamedTuple):
+    """A range of a text; `evidence` is the part that equals the value."""
+
+    start: int
+    end: int
+    evidence: str
+
+
+class TextMask:
+    r"""Replaces known values in a text, also where they are encoded, escaped, split or cut.
+
+    A mask in the middle of a known sentence would reveal the value. So short and common values
+    stay, and a single word or number is replaced only where it stands as a value.
+
+    >>> mask = TextMask({"a\nb&c": "${KEY}", "failed": "${STATE}", "web": "${ROLE}"})
+    >>> mask.apply("web failed: /?key=a%0Ab%26c&state=failed")
+    'web failed: /?key=${KEY}&state=${STATE}'
+
+    Args:
+        placeholders: by value.
+        everywhere: for a login's own credential: replace it whatever its length and place.
+    """
+
+    def __init__(self, placeholders: Mapping[str, str], *, everywhere: bool = False) -> None:
+        self._everywhere = everywhere
+        self._own_text = "" if everywhere else " ".join(placeholders.values())
+        wanted = {part: name for text, name in placeholders.items() for part in _parts(text)}
+        wanted |= {
+            value: name
+            for value, name in placeholders.items()
+            if (everywhere and value)
+            or (len(value.strip()) >= _MIN_LENGTH and value.lower() not in _COMMON)
+        }
+        self._forms = {form: name for text, name in wanted.items() for form in _forms(text)}
+
+    def apply(self, text: str, public: str = "") -> str:
+        """Return the masked text. Values that occur in `public` stay: readers know them."""
+        cuts = list(_CUT.finditer(text))
+        found = [
+            (match.start, -match.end, placeholder)
+            for form, placeholder in self._forms.items()
+            for match in (*self._whole(text, form), *_shortened(text, form, cuts))
+            if match.evidence not in public and match.evidence not in self._own_text
+        ]
+        pieces, done = list[str](), 0
+        for start, negative_end, placeholder in sorted(found):  # the longest match first
+            if -negative_end > done:
+                pieces += (text[done:start], placeholder)
+                done = -negative_end
+        return "".join(pieces) + text[done:]
+
+    def _whole(self, text: str, form: str) -> Iterator[_Match]:
+        for start in _positions(text, form):
+            end = start + len(form)
+            if self._everywhere or _is_distinct(form):
+                is_value = True
+            elif _WORD_OR_NUMBER.fullmatch(form):
+                place = f"{text[start - 1 : start]}#{text[end : end + 4]}"
+                is_value = _AS_VALUE.match(place) is not None
+            else:
+                before = _BEFORE_WORD.search(text[max(start - 3, 0) : start])
+                is_value = bool(before and _AFTER_WORD.match(text, end))
+            if is_value:
+                yield _Match(start, end, form)
+
+
+def references(*variables: Mapping[str, str | None]) -> dict[str, str]:
+    """Return `${NAME}` by the value of each variable."""
+    pairs = (pair for by_name in variables for pair in by_name.items())
+    return {value: f"${{{name}}}" for name, value in pairs if value}
+
+
+@contextmanager
+def masking_errors(*variables: Mapping[str, str | None]) -> Iterator[None]:
+    """Write `${NAME}` for the value of each variable in an error that the block raises."""
+    try:
+        yield
+    except ClusterError as error:
+        mask = TextMask(references(*variables))
+        error.args = (mask.apply(str(error)),)
+        if isinstance(error, InvalidArgument) and error.refusals:
+            error.refusals = [mask.apply(refusal) for refusal in error.refusals]
+        raise
+
+
+def _is_distinct(text: str) -> bool:
+    is_word = _WORD_OR_NUMBER.fullmatch(text) or text in _COMMON
+    return len(text) >= _DISTINCT_LENGTH and not is_word
+
+
+def _parts(value: str) -> Iterator[str]:
+    """Yield what a message may quote alone: lines, words, and the passwords of URLs."""
+    words = (word.strip("\"',;:.") for word in value.split())
+    passwords = (unquote(match[2]) for match in _PASSWORD.finditer(value))
+    return filter(_is_distinct, (*map(str.strip, value.splitlines()), *words, *passwords))
+
+
+def _forms(value: str) -> set[str]:
+    """Return the spellings of a value in URLs, shell commands, JSON and Python's `repr`."""
+    if _NEVER_ESCAPED.fullmatch(value):
+        return {value}
+    data = value.encode(errors="replace")
+    kept = ("", "/", _URL_DELIMITERS)
+    in_urls = {encode(data, safe) for encode in (quote, quote_plus) for safe in kept}
+    forms = {value, mask_passwords(value), value.replace("$", "$$")}
+    forms |= {value.replace("'", "'\"'\"'"), " ".join(value.split()) or value}
+    for form in tuple(forms):
+        forms |= {repr(form)[1:-1], ascii(form)[1:-1], repr(f'"{form}')[2:-1]}
+        forms |= {json.dumps(form, ensure_ascii=only)[1:-1] for only in (True, False)}
+    return forms | in_urls
+
+
+def _shortened(text: str, form: str, cuts: list[re.Match[str]]) -> Iterator[_Match]:
+    """Find what remains of a value in a shortened message.
+
+    Only a fixed length of each end is compared. Otherwise somebody who can cause errors could
+    guess a value character by character.
+    """
+    head, tail = form[:_END_AT_CUT], form[-_END_AT_CUT:]
+    for cut in cuts if len(form) > _END_AT_CUT else ():
+        before, after = cut.span()
+        start = text.rfind(head, max(before - len(form) + 1, 0), before)
+        if start >= 0:
+            yield _Match(start, before, head)
+        if (start := text.find(tail, after, after + len(form) - 1)) >= 0:
+            yield _Match(after, start + len(tail), tail)
+    head = form[:_END_OF_LONG_VALUE]
+    for start in _positions(text, head) if head != form else ():
+        rest = _REST_OF_WORD.match(text, start + len(head), start + len(form))
+        yield _Match(start, rest.end() if rest else start + len(head), head)
+
+
+def _positions(text: str, part: str) -> Iterator[int]:
+    start = text.find(part)
+    while start >= 0:
+        yield start
+        start = text.find(part, start + len(part))
