@@ -7,8 +7,8 @@ stored or found to be obsolete.
 """
 
 import asyncio
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Callable, Sequence
+from functools import cache, partial
 
 import msgspec
 import structlog
@@ -25,7 +25,7 @@ from manager.store.mutation import attempt
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of
 from shoal.model.errors import Unavailable
-from shoal.model.ids import NodeID, TaskID
+from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Task, TaskStatus
 
 _log = structlog.get_logger(__name__)
@@ -54,6 +54,8 @@ class StatusWriter:
         self._send = partial(attempt, kv)
         self._memory = memory
         self._sealer = sealer
+        self._masks: dict[tuple[ServiceID, int], Callable[[str], str]] = {}
+        """For one batch, since the replicas of a service fail together."""
         self._waiting: list[_Waiting] = []
         self._woken = asyncio.Event()
 
@@ -79,6 +81,7 @@ class StatusWriter:
         left = self._newest(reports)
         while left:
             prepared = [self._prepare(i, report) for i, report in enumerate(left)]
+            self._masks.clear()
             usable = [item for item in prepared if item is not None]
             if not usable:
                 return
@@ -132,5 +135,8 @@ class StatusWriter:
             return status
         from manager.stored_values import StoredValues  # not needed by an idle manager
 
-        mask = StoredValues(self._memory, self._sealer, [app], [task.service_spec]).masked
+        key = task.service_id, task.spec_version
+        if (mask := self._masks.get(key)) is None:
+            values = StoredValues(self._memory, self._sealer, [app], [task.service_spec])
+            mask = self._masks[key] = cache(values.masked)
         return replace(status, err=mask(status.err), message=mask(status.message))

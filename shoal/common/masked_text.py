@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import cache
 from typing import NamedTuple
 from urllib.parse import quote, quote_plus, unquote
 
@@ -13,7 +14,7 @@ MASK = "xxxxx"
 """What Docker shows instead of a password."""
 
 _PASSWORD = re.compile(r"(?<=//)([^/?#:@]*):([^/]*)(?=@)")
-_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]*")
+_NEVER_ESCAPED = re.compile(r"[A-Za-z0-9_.-]+")
 _URL_DELIMITERS = "/?:@!$&'()*+,;=%"
 
 _COMMON = frozenset({"true", "false", "null", "none", "localhost", "127.0.0.1", "0.0.0.0"})  # noqa: S104
@@ -76,14 +77,19 @@ class TextMask:
             if (everywhere and value)
             or (len(value.strip()) >= _MIN_LENGTH and value.lower() not in _COMMON)
         }
-        self._forms = {form: name for text, name in wanted.items() for form in _forms(text)}
+        self._wanted = [
+            (_unescaped_ends(text), text, placeholder) for text, placeholder in wanted.items()
+        ]
+        self._forms = cache(_forms)
 
     def apply(self, text: str, public: str = "") -> str:
         """Return the masked text. Values that occur in `public` stay: readers know them."""
         cuts = list(_CUT.finditer(text))
         found = [
             (match.start, -match.end, placeholder)
-            for form, placeholder in self._forms.items()
+            for (first, last), value, placeholder in self._wanted
+            if first in text or (cuts and last in text)
+            for form in self._forms(value)
             for match in (*self._whole(text, form), *_shortened(text, form, cuts))
             if match.evidence not in public and match.evidence not in self._own_text
         ]
@@ -138,6 +144,12 @@ def _parts(value: str) -> Iterator[str]:
     words = (word.strip("\"',;:.") for word in value.split())
     passwords = (unquote(match[2]) for match in _PASSWORD.finditer(value))
     return filter(_is_distinct, (*map(str.strip, value.splitlines()), *words, *passwords))
+
+
+def _unescaped_ends(value: str) -> tuple[str, str]:
+    """Return the first and the last characters that all forms share, to skip most values."""
+    runs = _NEVER_ESCAPED.findall(value) or [""]
+    return runs[0][:_MIN_LENGTH], runs[-1][-_MIN_LENGTH:]
 
 
 def _forms(value: str) -> set[str]:
