@@ -7,17 +7,18 @@ import random
 import time
 import traceback
 from collections import Counter
+from functools import partial
 
-from tests.simulation.app_model.machine import explore
+from tests.simulation.app_model.machine import KINDS, explore
 from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.quiet import quiet
 
 
-def run_seed(seed: int) -> tuple[Counter[str], str, float]:
+def run_seed(seed: int, kind: str) -> tuple[Counter[str], str, float]:
     """Return a history's commands, the report of its difference, and its processor time."""
     counts, report, began = Counter[str](), "", time.process_time()
     try:
-        explore(seed, counts)
+        explore(seed, counts, kind)
     except Difference as difference:
         report = "\n".join((f"seed {seed}: {difference}", *difference.__notes__))
     except Exception:  # noqa: BLE001 - a crash is a difference too
@@ -33,6 +34,7 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=random.randrange(10**9), help="the first")
     parser.add_argument("--differences", type=int, default=1, help="stop after this many")
     parser.add_argument("--jobs", type=int, default=1, help="the number of processes")
+    parser.add_argument("--kind", choices=KINDS, default="", help="only such histories")
     options = parser.parse_args()
     quiet()
     gc.freeze()
@@ -40,7 +42,7 @@ def main() -> int:
     counts, histories, differences, seconds = Counter[str](), 0, 0, 0.0
     seeds = range(options.seed, options.seed + options.steps)
     with multiprocessing.get_context("fork").Pool(options.jobs) as pool:
-        for commands, report, cost in pool.imap(run_seed, seeds):
+        for commands, report, cost in pool.imap(partial(run_seed, kind=options.kind), seeds):
             counts, histories, seconds = counts + commands, histories + 1, seconds + cost
             if report:
                 differences += 1

@@ -1,16 +1,21 @@
 """A manager with its API, control loop, rollouts and canaries, and simulated nodes."""
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager.autoscaling.sleep import Sleep
 from manager.control.secrets_and_configs import secret_bytes
+from manager.control.waking import Waker
 from manager.gateway.listener import limit_writes
+from manager.ingress.traefik_service import proxy_tasks
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
+from manager.traffic.watch import TrafficWatch
+from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
@@ -25,10 +30,12 @@ from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.objects import Service, Task, TaskStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
+from shoal.model.traffic import NodeTraffic
+from tests.controllers import run_controller
 from tests.doubles.git_jobs import GitServer
 from tests.doubles.probes import probe_by_image
 from tests.simulation.app_model.connections import connect, serving_agent
-from tests.simulation.app_model.specs import CRASH, ERRORS, SILENT, Spec
+from tests.simulation.app_model.specs import CRASH, ERRORS, JOBS, SILENT, Spec
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.control_loop import ROWS
 from tests.unit.manager.api.manager_api import Manager, running_manager
@@ -47,8 +54,11 @@ class Cluster(AppCluster):
         self.canaries.is_bad = self._candidate_has_errors
         self.git = GitServer(manager, self.api, group)
         self.git.build_seconds = 2
+        self.has_sleep = False
+        self._requests = 0
         self._ids = SeededIds(9)
-        self._control_loop: asyncio.Task[None] | None = None
+        self._leading: list[asyncio.Task[None]] = []
+        self._secrets: dict[str, str] = {}
         manager.operations.certificates.statuses = list  # no issuer runs, so await none
         manager.operations.probe_service = _probe
         manager.agents.connect = serving_agent(self.answer)
@@ -57,41 +67,69 @@ class Cluster(AppCluster):
         """Replace all that a leader runs, after `gap` seconds without one."""
         self.canaries.resign()
         self.git.resign()
-        if self._control_loop is not None:
-            self._control_loop.cancel()
+        for task in self._leading:
+            task.cancel()
         await asyncio.sleep(gap)
         commit = Commit(self.manager.kv, self.memory, self._ids)
         loop = ControlLoop(ROWS, self.memory, commit, self.manager.clock, self._ids)
-        self._control_loop = self.group.create_task(loop.run())
+        self._leading = [self.group.create_task(loop.run())]
         self.canaries.elect()
         self.git.elect()
+        if self.has_sleep:
+            self.run_sleep_controller()
+
+    def run_sleep_controller(self) -> None:
+        """Let idle services sleep, also under later leaders."""
+        self.has_sleep = True
+        manager, watch = self.manager, TrafficWatch(self.memory, self._report_traffic)
+
+        def build(context):
+            return Sleep(self.memory, context.commit, watch, manager.clock).reconcile
+
+        controller = run_controller("sleep", manager.kv, self.memory, build)
+        self._leading += map(self.group.create_task, (watch.run(), controller))
+
+    async def visit(self) -> None:
+        """Send a request to `web`, which wakes it."""
+        self._requests += 1
+        if web := self.services().get("web"):
+            waker = Waker(self.manager.operations.writer, self.memory, self.manager.clock)
+            await waker.wake(proxy_tasks(self.memory)[0].node_id, web.id)
+
+    def services(self) -> dict[str, Service]:
+        """Return the app's services by their names in the project."""
+        return {key_of(s.spec): s for s in self.memory.services_of_app(APP)}
 
     def described(self, spec: ServiceSpec) -> Spec:
         """Return a spec in the model's terms."""
         container = spec.task_template.container_spec
         values = dict(entry.split("=") for entry in container.env)
         for reference in container.secrets:
-            secret = self.memory.secret(reference.secret_id)
-            values["key"] = (
-                secret_bytes(self.manager.sealer, secret).decode() if secret else "?"
-            )
+            identity = reference.secret_id
+            if identity not in self._secrets and (secret := self.memory.secret(identity)):
+                self._secrets[identity] = secret_bytes(self.manager.sealer, secret).decode()
+            values["key"] = self._secrets.get(identity, "?")
         return Spec(
             image=short_image(image_of(spec)),
-            replicas=spec.mode.replicated.replicas,
+            replicas=spec.mode.replicated.replicas if spec.mode.replicated else 1,
             domain=spec.labels.get(DOMAIN_LABEL, "").partition(",")[2].partition(":")[0],
             **values,
         )
 
     async def _live(self, task: Task, life: Sequence[tuple[int, TaskState]]) -> None:
         spec = task.service_spec
-        service = spec.name.removeprefix(f"{APP}_").partition("-")[0]
-        if (
-            task.wanted
-            and spec.name.startswith(APP)
-            and self.described(spec).has(CRASH, service)
-        ):
+        service = key_of(spec).partition("-")[0]
+        if task.wanted and service and self.described(spec).has(CRASH, service):
             life = ((0, TaskState.RUNNING), (1, TaskState.FAILED))
+        elif task.wanted and service in JOBS:
+            life = ((0, TaskState.RUNNING), (1, TaskState.COMPLETE))
         await super()._live(task, life)
+
+    async def _report_traffic(self, _node: str, _query: object, receive: Callable) -> None:
+        while True:
+            requests, connections = {f"{APP}_web": self._requests}, {f"{APP}_web": 0}
+            receive(NodeTraffic(at=monotonic(), requests=requests, connections=connections))
+            await asyncio.sleep(1)
 
     async def report(self, task: Task, status: TaskStatus, delay: float = 0) -> None:
         await super().report(task, replace(status, addresses=("192.0.2.1",)), delay)
@@ -105,6 +143,11 @@ async def _probe(service: Service) -> list[Probe]:
     is_silent = image_of(service.spec).startswith(SILENT)
     outcome = ProbeOutcome.BAD_GATEWAY if is_silent else ProbeOutcome.ANSWERED
     return [replace(probe, outcome=outcome) for probe in await probe_by_image(service)]
+
+
+def key_of(spec: ServiceSpec) -> str:
+    """Return a service's name in the project, or "". That of a canary has a `-`."""
+    return spec.name.partition(f"{APP}_")[2]
 
 
 def short_image(image: str) -> str:

@@ -10,9 +10,10 @@ from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState, UpdateState
 from tests.simulation.app_model.cluster import Cluster
-from tests.simulation.app_model.owner import APP_PATH, Owner, release_of
+from tests.simulation.app_model.owner import Owner, release_of
 from tests.simulation.app_model.possibilities import Difference
-from tests.simulation.app_model.specs import SERVICES
+from tests.simulation.app_model.specs import CRASH, JOBS, SERVICES
+from tests.simulation.app_model.witness import Rest
 
 _QUIET_SECONDS = 8
 _PATIENCE_SECONDS = 600
@@ -35,7 +36,8 @@ async def wait_for_rest(cluster: Cluster) -> None:
     quiet = 0
     for _ in range(_PATIENCE_SECONDS):
         await asyncio.sleep(1)
-        if (quiet := 0 if _is_busy(cluster) else quiet + 1) == _QUIET_SECONDS:
+        quiet = 0 if _is_busy(cluster) else quiet + 1
+        if quiet >= _QUIET_SECONDS and not _has_task_under_way(cluster):
             return
     raise Difference("the app does not come to rest")
 
@@ -47,34 +49,40 @@ def _is_busy(cluster: Cluster) -> bool:
         or any(r.is_running and not r.is_held for r in view.all_keyed(AppRollout))
         or any(
             service.update_status.state in (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
-            for service in map(cluster.service, SERVICES)
+            for service in cluster.services().values()
             if service.update_status and not is_stopped(view, service)
         )
     )
 
 
-async def compare_at_rest(owner: Owner) -> None:
+def _has_task_under_way(cluster: Cluster) -> bool:
+    """Whether a service falls asleep or a cron job runs."""
+    return any(
+        not task.ended
+        and (key in JOBS or not task.wanted)
+        and not cluster.described(task.service_spec).has(CRASH, key)
+        for key, service in cluster.services().items()
+        for task in cluster.memory.tasks_of_service(service.id)
+    )
+
+
+def compare_at_rest(owner: Owner, now: Rest) -> None:
     model = owner.model
     for name in SERVICES:
         _compare_tasks(owner, name)
-    state = (await owner.get(f"{APP_PATH}/rollout"))["State"]
+    state, history = now.verdict, now.history
     model.observe("the stored verdict", state, lambda app: "held" if app.steps else app.verdict)
     _compare_commit(owner, state)
-    history = await owner.get(f"{APP_PATH}/history")
     kept = set(map(release_of, history))
     model.observe("the lost releases", set(), lambda app: set(app.worked) - kept)
     model.apply(methodcaller("forget", kept))
-    settings = await owner.get(f"{APP_PATH}/settings")
-    listed = {one["Name"]: one for one in (*settings["Variables"], *settings["Secrets"])}
-    for name, setting in listed.items():
+    for name, setting in now.settings.items():
         found = set(setting["Pending"]), setting["Failed"]
         model.observe(
             f"where {name} is pending, and if it failed", found, methodcaller("pending", name)
         )
-    is_partial = bool((await owner.get(APP_PATH)).get("Behind"))
+    is_partial = bool(now.status.get("Behind"))
     model.observe("whether it is partly updated", is_partial, methodcaller("is_partly_updated"))
-    if is_partial and not any(entry.get("Behind") for entry in history):
-        raise Difference("the history does not show that the app is partly updated")
 
 
 def _compare_commit(owner: Owner, verdict: str) -> None:

@@ -10,6 +10,7 @@ command comes `then` seconds later, or by default when the app is at rest. A cli
 """
 
 import asyncio
+import re
 from collections.abc import Coroutine, Sequence
 from contextlib import closing, suppress
 
@@ -20,13 +21,17 @@ from tests.simulation.app_model.comparison import (
     compare_specs,
     wait_for_rest,
 )
+from tests.simulation.app_model.inspection import Inspector, check
+from tests.simulation.app_model.invariants import reads_and_leader_changes_change_no_outcome
 from tests.simulation.app_model.owner import Owner
 from tests.simulation.app_model.possibilities import Difference
-from tests.simulation.app_model.specs import Shape
+from tests.simulation.app_model.specs import EXTRAS, JOBS, Shape
+from tests.simulation.app_model.witness import Command
 from tests.simulation.virtual_time import virtual_runner
 
 _INSTANT = 0.013
 """Keeps commands from coinciding with the cluster's timers."""
+_OPTIONAL = ("then", "leaves", "leader", "gap", "prune", "rename", "drop", *EXTRAS, *JOBS)
 
 
 class History:
@@ -38,23 +43,32 @@ class History:
         self._loop = self._runner.get_loop()
         self._cluster = self._loop.create_future()
         self._serving = self._loop.create_task(self._serve())
+        self._twin: History | None = None
 
     def run(self, line: str) -> None:
         self.lines.append(line)
         command, *words = line.split()
         pairs = (word.split("=") for word in words)
         given = {name: int(text) if text.isdigit() else text for name, text in pairs}
+        if given.pop("twin", 0):
+            self._twin = History()
         try:
             self._wait(
                 self._create(**given) if command == "create" else self._step(command, **given)
             )
+            if self._twin is not None and command not in ("read", "change_leader"):
+                self._twin.run(re.sub(r" (twin|leader|gap)=\d+", "", line))
+                outcomes = self._inspector.outcome(), self._twin._inspector.outcome()
+                check(reads_and_leader_changes_change_no_outcome, *outcomes)
         except Difference as difference:
             difference.lines = self.lines
-            difference.add_note("\n    ".join(("after", *self.lines)))
-            difference.add_note(f"output: {self._last_output()}")
+            steps = "\n    ".join(("after", *self.lines))
+            difference.__notes__ = [steps, f"output: {self._last_output()}"]
             raise
 
     def close(self) -> None:
+        if self._twin is not None:
+            self._twin.close()
         self._serving.cancel()
         with closing(self._runner), suppress(asyncio.CancelledError):
             self._loop.run_until_complete(self._serving)
@@ -71,25 +85,48 @@ class History:
 
     async def _create(self, **shape: int) -> None:
         self.owner = Owner(await self._cluster, Shape(**shape))
+        self._inspector = Inspector(self.owner)
         await self.owner.create_app()
+        await self._inspector.at_rest()
 
     async def _step(
-        self, command: str, then: int | None = None, leaves: int = 0, **given
+        self,
+        command: str,
+        then: int | None = None,
+        leaves: int = 0,
+        leader: int | None = None,
+        **given,
     ) -> None:
+        """Give a command, and wait for `then` seconds, or until the app is at rest.
+
+        The client `leaves` at once, and the `leader` changes after that many seconds.
+        """
         owner, earlier = self.owner, self.owner.client
-        await getattr(owner, command)(**given)
+        gap = 0 if command == "change_leader" else given.pop("gap", 0)
+        owner.command = Command(command, given.get("canary", ""))
+        if given.get("service", "") in ("", *owner.cluster.services()):
+            await getattr(owner, command)(**given)
         if leaves:
             owner.client.cancel()
+        if leader is not None:
+            await asyncio.sleep(leader + _INSTANT)
+            owner.model.let_time_pass()
+            await owner.change_leader(gap)
         await asyncio.sleep((then or 0) + _INSTANT)
         owner.model.let_time_pass()
         if then is None:
             await wait_for_rest(owner.cluster)
             owner.model.come_to_rest()
-        compare_specs(owner)
-        if then is None:
-            await compare_at_rest(owner)
-            if owner.client is not earlier and not leaves and command != "abort":
-                compare_exit_status(owner)
+        if not owner.shape.free:
+            compare_specs(owner)
+        if then is not None:
+            await self._inspector.after_step()
+            return
+        now = await self._inspector.at_rest()
+        if not owner.shape.free:
+            compare_at_rest(owner, now)
+        if owner.client is not earlier and not leaves and command != "abort":
+            compare_exit_status(owner)
 
     def _last_output(self) -> list[str]:
         events = (event.get("Verdict", event) for event in self.owner.output)
@@ -103,15 +140,16 @@ def replay(lines: Sequence[str]) -> None:
 
 
 def shrunk(difference: Difference) -> Difference:
-    """Drop lines and options while a difference remains."""
+    """Drop lines and options while the same rule is broken."""
 
     def differs(lines: list[str]) -> bool:
         nonlocal difference
         try:
             replay(lines)
         except Difference as found:
-            difference = found
-            return True
+            if str(found).partition("\n")[0] == str(difference).partition("\n")[0]:
+                difference = found
+                return True
         return False
 
     lines = difference.lines
@@ -123,7 +161,7 @@ def shrunk(difference: Difference) -> Difference:
                 start += size
     for index, line in enumerate(difference.lines):
         for word in line.split()[1:]:
-            if index == 0 or word.startswith("then="):
+            if word != "free=1" and (index == 0 or word.partition("=")[0] in _OPTIONAL):
                 numbered = enumerate(difference.lines)
                 differs(
                     [old.replace(f" {word}", "") if i == index else old for i, old in numbered]

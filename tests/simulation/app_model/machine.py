@@ -1,13 +1,15 @@
 """Chooses the commands of random histories."""
 
 import random
+import re
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 
 from tests.simulation.app_model.history import History, shrunk
+from tests.simulation.app_model.owner import READS
 from tests.simulation.app_model.possibilities import Difference
-from tests.simulation.app_model.specs import CRASH, ERRORS, SERVICES, SILENT
+from tests.simulation.app_model.specs import CRASH, ERRORS, EXTRAS, JOBS, SERVICES, SILENT
 
 STEPS = 50
 MOST_STATES = 40
@@ -18,12 +20,14 @@ _CANARIES = (None, None, "skip", "skip", "hold", "preview")
 _WAYS = (*_CANARIES, "later", "later")
 _VARIABLES = ("DB", "DB", "QUEUE")
 _REPLICAS = (1, 2, 3)
-_TIMING = {"then": (None, None, None, 0, 0, 1, 3, 7, 12), "leaves": (1, None, 1)}
+_PAUSES = (0, 0, 1, 3, 7, 12)
+_ANY = (*SERVICES, *SERVICES, *JOBS, "cache")
+_SOMETIMES = (None, None, 1)
 
 
 def _row(weight: int, command: str, /, **choices) -> list[tuple[str, dict]]:
     """Return a command with the choices for each argument; None leaves one out."""
-    return [(command, choices | _TIMING)] * weight
+    return [(command, choices)] * weight
 
 
 _COMMANDS = (
@@ -61,33 +65,68 @@ _COMMANDS = (
     *_row(1, "docker_scale", service=SERVICES, replicas=_REPLICAS),
     *_row(2, "docker_rollback", service=SERVICES),
     *_row(2, "change_leader", gap=(0, 3, 10)),
+    *_row(2, "read", what=(*READS, "stack_services", "stack_services", "dry_run")),
 )
-_SHAPES = {"depends": (None, 1), "pauses": (None, None, 1)}
+_FREE_COMMANDS = (
+    *(row for row in _COMMANDS if row[0] != SILENT),
+    *_row(2, "deploy", cache=_IMAGES, web=(None, "good"), canary=_CANARIES),
+    *_row(1, "deploy", seed=_IMAGES),
+    *_row(2, "deploy", drop=EXTRAS, prune=(None, 1, 1), web=(None, *_IMAGES), canary=_CANARIES),
+    *_row(2, "deploy", rename=[1], prune=(None, 1, 1), web=(None, *_IMAGES), canary=_CANARIES),
+    *_row(3, "stack_deploy", web=(None, *_IMAGES), worker=(None, *_IMAGES), prune=_SOMETIMES),
+    *_row(1, "stack_deploy", cache=(None, "good"), rename=_SOMETIMES, prune=(None, 1)),
+    *_row(2, "docker_update", service=_ANY, image=_IMAGES),
+    *_row(2, "docker_env", service=_ANY),
+    *_row(1, "docker_rm", service=_ANY),
+    *_row(3, "rollback"),
+)
+"""The oracle lacks these."""
+_BY_SHAPE = {
+    "sleeps=1": (*_row(10, "idle"), *_row(3, "visit")),
+    "job=1": _row(5, "deploy", migrate=_IMAGES, web=(None, "good"), canary=_CANARIES),
+    "cron=1": (*_row(4, "deploy", report=_IMAGES, web=(None, "good")), *_row(4, "idle")),
+}
+_SHAPES = {"depends": (None, 1), "pauses": _SOMETIMES}
+_FREE_SHAPES = _SHAPES | {"free": [1], "sleeps": _SOMETIMES, "job": _SOMETIMES}
+KINDS = {
+    "oracle": _SHAPES,
+    "free": _FREE_SHAPES | {"cron": _SOMETIMES},
+    "twin": _FREE_SHAPES | {"twin": [1]},
+}
+"""A twin has no cron job, because the time of its runs would differ."""
+MIX = ("oracle", "free", "oracle", "free", "oracle", "twin")
 
 
-def explore(seed: int, counts: Counter[str]) -> None:
-    """Run a random history, and add its commands to `counts`."""
+def explore(seed: int, counts: Counter[str], kind: str = "") -> None:
+    """Run a random history of one of the `KINDS`, and add its commands to `counts`."""
     try:
         with closing(History()) as history:
-            for line in _lines(random.Random(seed), history):
+            for line in _lines(random.Random(seed), kind or MIX[seed % len(MIX)], history):
                 history.run(line)
                 counts[line.split()[0]] += 1
     except Difference as difference:
         raise shrunk(difference) from None
 
 
-def _lines(rng: random.Random, history: History) -> Iterator[str]:
+def _lines(rng: random.Random, kind: str, history: History) -> Iterator[str]:
     """Half of the histories lack some commands, so that the others meet more often."""
-    yield _line(rng, "create", _SHAPES)
+    yield (first := _line(rng, "create", KINDS[kind]))
+    commands = [*(_COMMANDS if kind == "oracle" else _FREE_COMMANDS)]
+    commands += (row for word in first.split() for row in _BY_SHAPE.get(word, ()))
     share = rng.choice((1, 0.5))
-    kept = {name: rng.random() < share for name, _ in _COMMANDS} | {"deploy": True}
-    commands = [row for row in _COMMANDS if kept[row[0]]]
+    kept = {name: rng.random() < share for name, _ in commands} | {"deploy": True}
+    commands = [row for row in commands if kept[row[0]]]
+    timing = {"then": (*_PAUSES, *[None] * rng.choice((3, 6, 30))), "leaves": _SOMETIMES}
+    if kind == "twin":
+        timing = {"leader": (None, 0, 1, 2, 3, 5, 7, 9, 12), "gap": (0, 0, 3, 10)}
     while len(history.lines) < STEPS:
         command, choices = rng.choice(commands)
         if len(history.owner.model.states) > MOST_STATES and "then=" in history.lines[-1]:
             yield "wait"
         if command != SILENT:
-            yield _line(rng, command, choices)
+            yield _line(rng, command, choices | timing)
+            if command.endswith("deploy") and rng.random() < 0.1:
+                yield " ".join((command, *re.findall(r"prune=1", history.lines[-1])))
         elif _will_be_checked(history):
             yield f"deploy web={SILENT} worker=good canary=skip leaves=1"
             if rng.choice(choices["crashes"]):
@@ -98,9 +137,8 @@ def _lines(rng: random.Random, history: History) -> Iterator[str]:
 
 def _will_be_checked(history: History) -> bool:
     """Whether nothing can prevent a response check. An unchecked release counts as working."""
-    states = history.owner.model.states
-    may_fail = any(CRASH in value for value in states[0].stored.values())
-    return not (may_fail or any(state.pushed for state in states))
+    may_fail = any(CRASH in value for value in history.owner.stored.values())
+    return not (may_fail or any(state.pushed for state in history.owner.model.states))
 
 
 def _line(rng: random.Random, command: str, choices: dict) -> str:

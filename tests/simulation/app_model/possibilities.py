@@ -40,6 +40,16 @@ class Possibilities:
         self.states = agreeing
 
 
+class NoOracle(Possibilities):
+    """Has no states, and so predicts nothing."""
+
+    def __init__(self) -> None:
+        self.states = []
+
+    def observe(self, subject: str, found: object, expected: Callable[[App], object]) -> None:
+        """Accept anything."""
+
+
 def _distinct(states: Iterable[App]) -> list[App]:
     return list({state.identity(): state for state in states}.values())
 
