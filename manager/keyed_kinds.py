@@ -31,6 +31,7 @@ from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.compose_files import ComposeFiles, app_owner, service_owner
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
@@ -128,7 +129,7 @@ class Kind(Struct, frozen=True):
 
     Attributes:
         prefix: what its keys have between the table and the owner.
-        is_numbered: an owner has several, keyed `<owner>/<number>`.
+        is_numbered: an owner has several, keyed `<owner>/<number or ID>`.
         affects_plans: a change of the record makes a deploy plan of its app stale.
     """
 
@@ -145,6 +146,7 @@ KINDS = (
     Kind(VersionNote, Owner.APP, Lifetime.HISTORY, is_numbered=True),
     Kind(VersionSources, Owner.APP, Lifetime.HISTORY, is_numbered=True),
     Kind(AppLedger, Owner.APP, Lifetime.HISTORY),
+    Kind(SpecJournal, Owner.APP, Lifetime.HISTORY, is_numbered=True, affects_plans=False),
     Kind(AddressPlan, Owner.APP, Lifetime.HISTORY),
     Kind(PortAddresses, Owner.APP, Lifetime.HISTORY),
     Kind(AppEdits, Owner.APP, Lifetime.HISTORY),

@@ -30,16 +30,17 @@ from manager.api.swarm import SwarmHandlers
 from manager.api.tasks import TaskHandlers
 from manager.api.upgrade import UpgradeHandlers
 from manager.api.volume_transfers import VolumeTransferHandlers
+from manager.apps.commands.version_recorder import VersionRecorder
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.engine_http.router import Router
 
 
 def cluster_api(backend: Backend) -> Router:
     """Return all routes and start recording events for `/events`. Call once per manager."""
-    router = Router()
+    router, versions = Router(), VersionRecorder(backend.operations, backend.clock)
     router.bind_all(
         LogHandlers(backend),
-        ServiceHandlers(backend),
+        ServiceHandlers(backend, versions),
         ProbeHandlers(backend),
         TaskHandlers(backend),
         AccessHandlers(backend),
@@ -47,7 +48,7 @@ def cluster_api(backend: Backend) -> Router:
         SwarmHandlers(backend),
         UpgradeHandlers(backend),
         PayloadHandlers(backend),
-        NetworkHandlers(backend),
+        NetworkHandlers(backend, versions),
         AppHandlers(backend),
         SettingsHandlers(backend),
         AlertHandlers(backend),

@@ -4,6 +4,7 @@ from aiohttp import web
 
 from manager.api.backend import Backend
 from manager.api.wire.networks import network_json, peers_json, predefined_json, services_json
+from manager.apps.commands.version_recorder import VersionRecorder
 from manager.control.lookup import find_network, visible_networks
 from manager.control.networks import in_use, route_warnings
 from manager.view import View
@@ -27,13 +28,15 @@ from shoal.model.validate.network import network_warnings
 class NetworkHandlers:
     """The handlers of cluster networks."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, versions: VersionRecorder) -> None:
+        self._versions = versions
         self._backend = backend
 
     @handles(docker_routes.NETWORK_LIST)
     async def list(self, call: Call) -> web.StreamResponse:
         filters = call.filters(NETWORK_FILTERS)
         filters.one_of("type", NETWORK_TYPES)
+        self._versions.listed_networks(filters.get("label"))
         view = (await self._backend.read(call)).memory
         return call.json(
             [

@@ -11,7 +11,6 @@ from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
 from manager.api.wire.services import service_json
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.rollout.scaling import client_update
 from manager.apps.specs.service_risks import service_risks
 from manager.apps.volumes.volume_options import changed_volumes
 from manager.control.autoscaled_services import shown_replicas
@@ -39,10 +38,10 @@ _AUTH = "X-Registry-Auth"
 class ServiceHandlers:
     """The handlers of services."""
 
-    def __init__(self, backend: Backend) -> None:
+    def __init__(self, backend: Backend, versions: VersionRecorder) -> None:
         self._backend = backend
         memory = backend.operations.memory
-        self._versions = VersionRecorder(backend.operations, backend.clock)
+        self._versions = versions
         self._plain = JSONCache(memory, _service_with_context)
         self._counted = JSONCache(memory, _service_with_context)
 
@@ -60,7 +59,6 @@ class ServiceHandlers:
                 for service in listed
             )
             return await call.json_list(self._counted.encoded(counted))
-        self._versions.listed(filters.get("label"))
         return await call.json_list(
             self._plain.encoded(
                 (service, (call.version, None, shown_replicas(view, service)))
@@ -87,9 +85,8 @@ class ServiceHandlers:
         auth = call.request.headers.get(_AUTH, "")
         ignored = await self._ignored_volume_options(spec)
         notices = list(replication_notices(self._backend.operations.memory, None, spec))
-        await self._versions.before_write(spec)
-        service_id = await self._backend.operations.services.create(spec, auth)
-        await self._versions.after_write(spec)
+        storing = await self._versions.before_write(spec)
+        service_id = await self._backend.operations.services.create(spec, auth, storing)
         return call.json(
             {"ID": service_id, "Warnings": [*_warnings(spec), *ignored, *notices] or None}, 201
         )
@@ -105,11 +102,10 @@ class ServiceHandlers:
             rollback=call.text("rollback"),
         )
         ignored = await self._ignored_volume_options(spec)
-        await self._versions.before_write(spec)
+        storing = await self._versions.before_write(spec)
         before, after = await self._backend.operations.services.update(
-            call.parts["id"], request, client_update
+            call.parts["id"], request, storing
         )
-        await self._versions.after_update(before.spec, after)
         view = self._backend.operations.memory
         risks = [risk.message for risk in service_risks(view, before, after)]
         notices = replication_notices(view, before.spec, after)
@@ -124,9 +120,7 @@ class ServiceHandlers:
 
     @handles(docker_routes.SERVICE_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
-        spec = await self._versions.before_removal(call.parts["id"])
-        await self._backend.operations.services.remove(call.parts["id"])
-        await self._versions.after_write(spec)
+        await self._versions.remove(call.parts["id"])
         return call.empty(200)
 
 

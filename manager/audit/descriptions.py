@@ -30,6 +30,7 @@ from shoal.model.app_definitions import AppArrival, DefinitionBackup
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.bind_records import AppBinds
 from shoal.model.apps.domains import AppDomains
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.network_demand import NetworkDemand
@@ -107,7 +108,7 @@ _NOT_LOGGED = (
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
     *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
-    *(GitBranch, GitLog, RecoveryProgress),
+    *(SpecJournal, GitBranch, GitLog, RecoveryProgress),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

@@ -1,7 +1,7 @@
 """Finds out whether the nodes have room for more replicas of a service. Pure."""
 
 from manager.apps.specs.service_watch import is_lack_of_room
-from manager.orchestration.orchestrator.global_mode import eligible_nodes
+from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.slots import by_slot
 from manager.view import View
 from shoal.model.autoscaling.settings import MAX_REPLICAS

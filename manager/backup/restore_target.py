@@ -3,7 +3,7 @@
 from shlex import quote
 
 from manager.backup.replicated_targets import why_not_restored
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, primary_of

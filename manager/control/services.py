@@ -19,10 +19,12 @@ from manager.control.spec_defaults import canonical_service, updated_endpoint
 from manager.control.store_writer import StoreWriter
 from manager.ingress.domain_ownership import check_routes
 from manager.orchestration.orchestrator.cron_jobs import check_schedule
+from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.sidecars import owner_cycle
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
+from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.apps.lifecycle import ServiceStop
@@ -73,6 +75,10 @@ class ServiceUpdate(msgspec.Struct, frozen=True, kw_only=True):
         return self.rollback == "previous"
 
 
+Storing = Callable[[Tables, Service | None, Service], Sequence[Change]]
+"""Returns the changes that create a service, or replace the old one with it."""
+
+
 class Services:
     """Creates, updates and removes services."""
 
@@ -92,7 +98,9 @@ class Services:
         self._ids = ids
         self._rng = rng
 
-    async def create(self, spec: ServiceSpec, registry_auth: str = "") -> ServiceID:
+    async def create(
+        self, spec: ServiceSpec, registry_auth: str = "", storing: Storing | None = None
+    ) -> ServiceID:
         """Create a service; without a name it gets a random one."""
         auth = read_header(registry_auth)
         unnamed = not spec.name
@@ -105,22 +113,15 @@ class Services:
                 named = msgspec.structs.replace(spec, name=self._free_name())
             service = new_service(self._memory, named, service_id, self._clock.now())
             service = msgspec.structs.replace(service, registry_auth=sealed)
-            return Group((Create(service),), f"service {named.name} created"), service_id
+            changes = (storing or self._storing)(self._memory, None, service)
+            return Group(tuple(changes), f"service {named.name} created"), service_id
 
         return await self._writer.write(decide, len(encode(spec)))
 
     async def update(
-        self,
-        name_or_id: str,
-        request: ServiceUpdate,
-        storing: Callable[
-            [View, Service, Service], Sequence[Change]
-        ] = lambda _view, _old, new: (Update(new),),
+        self, name_or_id: str, request: ServiceUpdate, storing: Storing | None = None
     ) -> tuple[Service, ServiceSpec]:
-        """Update or roll back a service. Return the old service and its new spec.
-
-        `storing` returns the changes that replace the old service with the new one.
-        """
+        """Update or roll back a service. Return the old service and its new spec."""
         if request.rollback not in ("", "none", "previous"):
             raise invalid("rollback", f"unrecognized rollback option {request.rollback}")
         if request.registry_auth_from not in ("", "spec", "previous-spec"):
@@ -145,7 +146,7 @@ class Services:
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
             stop = self._memory.keyed(ServiceStop, service.id)  # even an equal spec starts it
             changes = (
-                *storing(self._memory, service, changed),
+                *(storing or self._storing)(self._memory, service, changed),
                 *((Delete(stop),) if stop else ()),
             )
             group = Group(changes, f"service {service.spec.name} updated")
@@ -161,6 +162,10 @@ class Services:
             return Group((Delete(service),), f"service {service.spec.name} removed"), None
 
         await self._writer.write(decide)
+
+    def _storing(self, view: View, before: Service | None, after: Service) -> Sequence[Change]:
+        entry = journaled(view, before, after, self._clock.now())
+        return Update(after) if before else Create(after), *entry
 
     def _check_version(self, service: Service, version: int) -> None:
         """Refuse the update if the spec has changed since the caller read it.

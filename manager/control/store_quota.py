@@ -20,7 +20,9 @@ from manager.store.memory import Memory
 from shoal.common.clock import monotonic
 from shoal.model.access.records import EndedSession
 from shoal.model.api.volume_transfer import VolumeHold
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.records import AppEdits, VersionNote
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
@@ -59,8 +61,11 @@ _KINDS: dict[type[StoredObject], str] = {
     Secret: "secret",
     Config: "config",
 }
-_ALWAYS_ALLOWED = (LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck)
-"""Records exempt from the quota: small ones that backups, sign-out and deploys need."""
+_ALWAYS_ALLOWED = (
+    *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck),
+    *(SpecJournal, AppEdits, VersionNote),
+)
+"""Records exempt from the quota: small ones that backups, sign-out and updates need."""
 
 
 class Growth(Struct, frozen=True):

@@ -11,7 +11,7 @@ from manager.ingress.traefik_service import (
     proxy_service,
     proxy_tasks,
 )
-from manager.orchestration.orchestrator.global_mode import constraints_of
+from manager.orchestration.orchestrator.global_nodes import constraints_of
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down, is_wanted_and_running
 from manager.view import View, floating_ip_of, has_mesh, public_addresses_of

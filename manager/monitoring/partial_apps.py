@@ -10,6 +10,7 @@ from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.view import View
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_sees
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.versions import AppVersion, app_of
 
@@ -41,6 +42,7 @@ class PartialApps:
             [tuple(view.tasks_of_service(s.id)) for s in services if update_state(s) in PAUSED],
             [version.version for version in view.all_keyed(AppVersion, app)],
             view.keyed(AppLedger, app),
+            tuple(view.all_keyed(SpecJournal, app)),
         )
 
     def _read(self, app: str) -> PartialApp | None:

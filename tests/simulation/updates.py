@@ -10,7 +10,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
     by_slot,

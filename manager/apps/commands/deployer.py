@@ -33,7 +33,8 @@ from manager.apps.plan.steps import Action
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.git_deploys import check_wanted, is_from_git
 from manager.apps.records.history_store import existing_history, history_changes, read_history
-from manager.apps.records.observation import with_unanswered
+from manager.apps.records.manual_edits import recording_edits
+from manager.apps.records.outcomes import marking_silent
 from manager.apps.records.rollback_choice import rollback_version
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.settings import read_settings
@@ -176,7 +177,7 @@ class Deployer:
     async def version(self, app: str, request: RollbackRequest) -> Rollback:
         """Return the intent of a rollback."""
         await self._operations.barrier.wait()
-        history = existing_history(self._memory, app, self._clock.now())
+        history = existing_history(self._memory, app)
         intent = rollback_intent(
             self._memory, rollback_version(history, request.version), request
         )
@@ -190,7 +191,7 @@ class Deployer:
         """Note a deploy that failed without a version, so that no rollback undoes another."""
 
         def decide() -> tuple[Group, None]:
-            history = read_history(self._memory, app, self._clock.now())
+            history = read_history(self._memory, app)
             changes = history_changes(self._memory, history.with_attempt(FAILED))
             return Group(changes, f"deploy of {app} failed"), None
 
@@ -204,11 +205,10 @@ class Deployer:
             if version is None:
                 raise NotFound(f"app {app} has no version {number}")
             failed = replace(version, state=VersionState.FAILED, updated_at=self._clock.now())
-            history = adopted_history(self._memory, app).with_version(failed)
-            history = with_unanswered(history, failed, failed.services).with_ledger(
-                attempt=None
-            )
-            changes = history_changes(self._memory, history)
+            history = adopted_history(self._memory, app).with_ledger(attempt=None)
+            history = history.with_version(failed, replace(history.facts(failed), awaited=()))
+            marks = marking_silent(self._memory, history, failed, failed.services)
+            changes = (*marks, *history_changes(self._memory, history))
             return Group(changes, f"version {number} of {app} failed"), None
 
         await self._operations.writer.write(decide)
@@ -289,7 +289,6 @@ class Deployer:
         timeout = patience_of(request.timeout)
         await self._operations.barrier.wait()
         intent = scale_intent(self._memory, app, request)
-        await AppRecords(self._operations, self._clock, app).catch_up()
         plan = (await self._write(intent, request.timeout)).plan
         plan = replace(plan, notices=(*intent.app.notices, *plan.notices))
         return ScaleWatch(self._operations, self._clock, plan, timeout)
@@ -333,8 +332,6 @@ class Deployer:
         if isinstance(intent, Deploy):
             await records.rebalance(intent.app.services.keys())
             await records.pin_written_volumes()
-        if isinstance(intent, Edit | Scale):
-            await records.record_edits([step.spec_change for step in plan.services])
 
     def _next_write(
         self, planned: Planned, first: DeployPlan, patience: int
@@ -362,6 +359,11 @@ class Deployer:
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
             wanted, is_new = replace(wanted, timeout=patience), Create(plan.version) in changes
             changes.append(recording(self._operations, wanted, is_new_version=is_new))
+        if is_all and isinstance(target.intent, Edit | Scale):
+            edits = (step.spec_change for step in plan.services)
+            changes += recording_edits(
+                self._memory, target.app.name, edits, current_caller(), now
+            )
         return Group(tuple(changes), f"deploy of {target.app.name}"), is_all
 
 

@@ -16,7 +16,8 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.versions import current_specs, stored_versions
 from manager.apps.render.refresh import Refresher
 from manager.apps.specs.spec_entries import entry_for
-from manager.apps.state.app_state import judged_history, read_state
+from manager.apps.state.app_state import read_state
+from manager.apps.state.failed_values import judged_history
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.compose_files import WrittenProject

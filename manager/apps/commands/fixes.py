@@ -128,7 +128,7 @@ class Fixes:
         self._check_deploy(services)
         states = (UpdateState.UPDATING, UpdateState.PAUSED)
         for service in (one for one in services if update_state(one) in states):
-            await AppRecords(self._operations, self._clock, self._app).catch_up()
+            await AppRecords(self._operations, self._clock, self._app).store_history()
             writer = ServiceWriter(self._operations, self._clock, self._app)
             await writer.roll_back(service, by_user=True)
             del previous[service.id]

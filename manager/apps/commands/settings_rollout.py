@@ -10,7 +10,7 @@ from manager.apps.intents.transitions import storing_settings
 from manager.apps.records.history_store import history_changes
 from manager.apps.rollout.following import Follower
 from manager.apps.rollout.progress import Send
-from manager.apps.state.app_state import judged_history
+from manager.apps.state.failed_values import judged_history
 from manager.apps.status.app import app_status
 from manager.control.operations import Operations
 from manager.view import View
@@ -64,7 +64,7 @@ class SettingsRollout:
         )
 
         def only_stored() -> tuple[Group, None]:
-            history = judged_history(view, sealer, self._app, self._clock.now())
+            history = judged_history(view, sealer, self._app)
             changes, _, history = storing_settings(view, sealer, intent, history)
             changes = (*changes, *history_changes(view, history))
             return Group(changes, f"settings of {self._app}"), None

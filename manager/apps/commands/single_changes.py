@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from manager.apps.specs.service_specs import with_force_update, without_platforms
 from manager.apps.specs.spec_entries import container_of, with_container
-from manager.apps.state.app_records import AppRecords
 from manager.control.credentials import seal_registry_auth
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
@@ -59,8 +58,6 @@ class SingleChanges:
                 raise Conflict(f"service {present.spec.name} belongs to app {owner} now")
             return Group((Update(changed),), f"service {present.spec.name} {done}"), None
 
-        if app := owning_app(view, service):
-            await AppRecords(self._operations, self._clock, app).catch_up()
         await self._operations.writer.write(decide)
 
     def replace_spec(self, spec: ServiceSpec, spec_version: int, service: Service) -> Service:

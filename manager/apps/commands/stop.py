@@ -7,7 +7,6 @@ from functools import partial
 from manager.apps.intents.selection import dependencies, named_services
 from manager.apps.rollout.progress import Send
 from manager.apps.rollout.service_stops import stopping
-from manager.apps.state.app_records import AppRecords
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
 from manager.control.operations import Operations
@@ -64,7 +63,6 @@ class Stop:
             # Stopping any service ends the app's rollout, and with it each canary.
             for notice in ended_hold_notices(view, view.services_of_app(self._app)):
                 await send(DeployEvent(notice=notice))
-        await AppRecords(self._operations, self._clock, self._app).catch_up()
         try:
             while self._waiting or self._deadlines:
                 await self._advance(send)

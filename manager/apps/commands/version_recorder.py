@@ -1,33 +1,38 @@
-"""Stores an app's version before an Engine API client starts changing it.
+"""Enters the service requests of Engine API clients into their apps' histories.
 
-`docker stack deploy` sends many requests for one version: it lists the stack's services, then
-writes each once, all through one manager. So a batch of requests ends at such a listing, at the
-second write of a service, at another caller's write, or after a pause. Batches are only in
-memory: a manager restart during one creates an extra version.
+`docker stack deploy` sends many requests for one version: it lists the stack's networks, then
+writes each service once, all through one manager. A batch of requests ends at such a listing,
+at the second write of a service, at another caller's write, or after a pause. The version is
+stored when the next batch begins. Batches only group writes, and are only in memory.
 """
 
 from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from manager.apps.records.adoption import adopted_history
-from manager.apps.records.history_store import history_changes, read_history
-from manager.apps.records.overrides import with_confirmed
+from manager.apps.records.history_store import read_history
+from manager.apps.records.manual_edits import recording_edits
 from manager.apps.records.version_notes import noting
-from manager.apps.records.versions import stored_versions
-from manager.apps.specs.health import was_rolled_back
+from manager.apps.records.versions import next_version, stored_versions
+from manager.apps.rollout.scaling import client_update
 from manager.apps.state.app_records import AppRecords
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
+from manager.control.services import Storing
+from manager.orchestration.orchestrator.spec_journal import entries_of, journaled
+from manager.store.draft import Draft
+from manager.store.tables import Tables
+from manager.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import current_caller
+from shoal.model.apps.journal import Writer
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import ENGINE_API, app_of
 from shoal.model.audit import Caller
-from shoal.model.changes import Change
-from shoal.model.errors import ClusterError
+from shoal.model.changes import Change, Create
+from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.stack_labels import APP_LABEL
+from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 
 PAUSE_SECONDS = 2.0
 STACK_PAUSE_SECONDS = 120.0
@@ -37,15 +42,20 @@ STACK_PAUSE_SECONDS = 120.0
 class _Batch(msgspec.Struct):
     """The requests that form one version, following the stored version `after`."""
 
-    pause: float
-    ends_at: float
+    caller: Caller
+    is_of_stack: bool
+    ends_at: float = 0
     after: int | None = None
-    caller: Caller | None = None
     written: set[str] = msgspec.field(default_factory=set)
 
 
+def is_from_stack_file(spec: ServiceSpec) -> bool:
+    """Whether `docker stack deploy` built the spec. One that was read back has a runtime."""
+    return IMAGE_LABEL in spec.labels and not spec.task_template.runtime
+
+
 class VersionRecorder:
-    """Groups Engine API service requests into app versions; called before each request."""
+    """Groups requests into app versions, and adds their records to their transactions."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
@@ -53,101 +63,99 @@ class VersionRecorder:
         self._clock = clock
         self._batches: dict[str, _Batch] = {}
 
-    def listed(self, label_filters: Iterable[str]) -> None:
-        """Handle a service list request; filtering by app starts a new batch."""
+    def listed_networks(self, label_filters: Iterable[str]) -> None:
         for name, _, app in (text.partition("=") for text in label_filters):
-            if name == APP_LABEL:
-                before = self._open_batch(app)
-                batch = self._begin(app, STACK_PAUSE_SECONDS)
-                if before is not None and not before.written:
-                    batch.after = before.after  # `--prune` removes services, then lists again
+            batch = self._open_batch(app) if name == APP_LABEL else None
+            if batch is not None and batch.written:
+                del self._batches[app]
+            elif batch is not None:  # `--prune` has removed services first
+                batch.is_of_stack, batch.ends_at = True, monotonic() + STACK_PAUSE_SECONDS
 
-    async def before_write(self, spec: ServiceSpec) -> None:
-        """Note that a service is about to be created or updated."""
+    async def before_write(self, spec: ServiceSpec) -> Storing:
+        """Note that a service is about to be created or updated; return how to store it."""
+        app, caller, is_of_stack = (
+            app_of(spec.labels),
+            current_caller(),
+            is_from_stack_file(spec),
+        )
+        if app:
+            (await self._batch_for(app, spec.name, is_of_stack)).written.add(spec.name)
+
+        def storing(view: Tables, before: Service | None, after: Service) -> Sequence[Change]:
+            changes = client_update(view, before, after) if before else (Create(after),)
+            now, owner = self._clock.now(), app_of(after.spec.labels)
+            if not owner:
+                return changes
+            if before is not None and not is_of_stack:
+                changes += recording_edits(
+                    view, owner, [(before.spec, after.spec)], caller, now
+                )
+            confirms = is_of_stack and before is not None and _confirms(view, before, after)
+            if entry := journaled(view, before, after, now, repeats=confirms):
+                draft = Draft(view)
+                draft.apply(changes)
+                changes += (*entry, *self._noting(draft, owner, caller))
+            return changes
+
+        return storing
+
+    async def remove(self, name_or_id: str) -> None:
+        """Remove a service. A full store accepts only a transaction that just deletes."""
+        await self._operations.barrier.wait()
+        spec, caller = find_service(self._memory, name_or_id).spec, current_caller()
         if app := app_of(spec.labels):
-            (await self._batch_for(app, spec.name)).written.add(spec.name)
+            await self._batch_for(app, spec.name, is_of_stack=False)
+        await self._operations.services.remove(name_or_id)
+        if app and self._memory.services_of_app(app):
+            records = AppRecords(self._operations, self._clock, app)
+            await records.write(lambda: self._noting(self._memory, app, caller))
 
-    async def after_update(self, before: ServiceSpec, after: ServiceSpec) -> None:
-        """Record an update as a manual edit, unless it is part of `docker stack deploy`."""
-        if not (app := app_of(after.labels)):
-            return
-        await self.after_write(after)
-        batch = self._open_batch(app)
-        is_from_stack_file = batch is not None and batch.pause == STACK_PAUSE_SECONDS
-        if not is_from_stack_file or current_caller().via == "dashboard":
-            await AppRecords(self._operations, self._clock, app).record_edits([(before, after)])
-        elif is_same_spec(before, after):
-            await self._confirm(app, after.name)
+    def _noting(self, view: View, app: str, caller: Caller) -> Sequence[Change]:
+        stored = stored_versions(view, app)
+        return noting(
+            view, next_version(view, app, stored, ENGINE_API, self._clock.now()), caller
+        )
 
-    async def _confirm(self, app: str, service: str) -> None:
-        def decide() -> Sequence[Change]:
-            stored = adopted_history(self._memory, app)
-            history = with_confirmed(stored, service)
-            return () if history is stored else history_changes(self._memory, history)
-
-        if decide():
-            await AppRecords(self._operations, self._clock, app).write(decide)
-
-    async def after_write(self, spec: ServiceSpec | None) -> None:
-        """Record the caller as the author of the version that the write has changed."""
-        if spec is None or not (app := app_of(spec.labels)):
-            return
-
-        def decide() -> Sequence[Change]:
-            history = read_history(self._memory, app)
-            if history.last_number == self._last_number(app):
-                return ()
-            return noting(self._memory, history.versions[-1], current_caller())
-
-        if decide():
-            await AppRecords(self._operations, self._clock, app).write(decide)
-
-    async def before_removal(self, name_or_id: str) -> ServiceSpec | None:
-        """Note that a service is about to be removed; return its spec."""
-        try:
-            spec = find_service(self._memory, name_or_id).spec
-        except ClusterError:
-            return None  # the removal repeats the lookup, and reports the error
-        if app := app_of(spec.labels):
-            await self._batch_for(app, spec.name)
-        return spec
-
-    async def _batch_for(self, app: str, service: str) -> _Batch:
-        batch = self._open_batch(app)
-        caller = current_caller()
+    async def _batch_for(self, app: str, service: str, is_of_stack: bool) -> _Batch:
+        batch, now = self._open_batch(app), monotonic()
         if (
             batch is None
+            or batch.is_of_stack != is_of_stack
             or service in batch.written
-            or batch.caller not in (None, caller)
             or self._has_failed(batch)
         ):
-            batch = self._begin(app, PAUSE_SECONDS)
-        batch.caller = caller
+            self._batches = {
+                key: old for key, old in self._batches.items() if now < old.ends_at
+            }
+            batch = self._batches[app] = _Batch(current_caller(), is_of_stack)
+        pause = STACK_PAUSE_SECONDS if is_of_stack else PAUSE_SECONDS
+        batch.ends_at = now + pause
         if batch.after != self._last_number(app):
             await self._operations.barrier.wait()  # without a quorum the request fails here
-            await AppRecords(self._operations, self._clock, app).catch_up()
-            batch.after = self._last_number(app)
-        batch.ends_at = monotonic() + batch.pause
+            await AppRecords(self._operations, self._clock, app).store_history()
+            batch.after, batch.ends_at = self._last_number(app), monotonic() + pause
         return batch
 
     def _has_failed(self, batch: _Batch) -> bool:
         """Whether a single update was rolled back, so that the next one is no part of it."""
         services = filter(None, map(self._memory.service_named, batch.written))
-        return batch.pause == PAUSE_SECONDS and any(map(was_rolled_back, services))
+        newest = (entry for one in services for entry in entries_of(self._memory, one)[-1:])
+        return not batch.is_of_stack and any(entry.by is Writer.UNDO for entry in newest)
 
     def _open_batch(self, app: str) -> _Batch | None:
         batch = self._batches.get(app)
-        return batch if batch is not None and monotonic() < batch.ends_at else None
-
-    def _begin(self, app: str, pause: float) -> _Batch:
-        now = monotonic()
-        self._batches = {
-            key: other for key, other in self._batches.items() if now < other.ends_at
-        }
-        batch = self._batches[app] = _Batch(pause, now + pause)
-        return batch
+        is_open = batch and monotonic() < batch.ends_at and batch.caller == current_caller()
+        return batch if is_open else None
 
     def _last_number(self, app: str) -> int:
         return max(
             (version.number for version in stored_versions(self._memory, app)), default=0
         )
+
+
+def _confirms(view: View, before: Service, after: Service) -> bool:
+    """Whether a stack file has a service just as it runs, so that it is behind no longer."""
+    if not is_same_spec(before.spec, after.spec):
+        return False
+    history = read_history(view, app_of(after.spec.labels))
+    return after.spec.name in history.lag(history.live).behind

@@ -47,7 +47,8 @@ from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.target import Target
-from manager.apps.state.app_state import AppState, judged_history, read_state
+from manager.apps.state.app_state import AppState, read_state
+from manager.apps.state.failed_values import judged_history
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
@@ -122,7 +123,7 @@ class Pipeline:
 
     def _render(self, view: Tables, intent: Intent, now: datetime) -> _Rendered:
         sealer = self._operations.sealer
-        history = judged_history(view, sealer, intent.app.name, now)
+        history = judged_history(view, sealer, intent.app.name)
         if not (history.live or isinstance(intent, Deploy | Rollback)):
             raise missing_app(view, history.app)
         if isinstance(intent, Fix):

@@ -27,7 +27,6 @@ from manager.apps.records.history_store import history_changes
 from manager.apps.records.versions import current_specs
 from manager.apps.render.target import Target
 from manager.apps.specs.service_specs import (
-    has_same_tasks,
     keeping_one_off,
     resolved,
     with_force_update,
@@ -48,6 +47,7 @@ from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
 from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
+from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.encryption import Sealer

@@ -16,7 +16,7 @@ from manager.apps.intents.kinds import (
     Scale,
 )
 from manager.apps.records.history import History
-from manager.apps.records.observation import inferred_state, unproven_services
+from manager.apps.records.journal_outcomes import settled_state, unproven_services
 from manager.apps.records.rollback_choice import (
     is_after_failure,
     last_attempt,
@@ -78,7 +78,7 @@ class VersionPlan:
         if is_known and not (unfinished or changes_services):
             return history
         for version in unfinished:
-            state = inferred_state(self._view, history, version)
+            state = settled_state(history, version)
             state = VersionState.SUPERSEDED if state is VersionState.UNFINISHED else state
             history = history.with_version(replace(version, state=state))
         version = self._new_version()

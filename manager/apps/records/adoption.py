@@ -1,6 +1,6 @@
 """Guesses the ledger's entries for versions that a manager before 0.4 has written. Pure.
 
-No other module guesses. The result is stored with the app's next change; no spec is touched.
+Only this module and `journal_adoption` guess. The result is stored with the app's next change.
 """
 
 from collections import Counter
@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from manager.apps.records.history import History, is_of_settings
 from manager.apps.records.versions import current_specs, stored_versions
-from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.spec_entries import container_of
+from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.view import View
 from shoal.model.apps.ledger import AppLedger, VersionFacts
 from shoal.model.apps.scale import is_same_spec
@@ -29,8 +30,17 @@ def adopted_history(view: View, app: str) -> History:
     known = {v.number: ledger.versions[v.number] for v in versions if ledger.knows(v)}
     if not known:  # it may be left from a removed app of this name
         ledger = replace(empty, version=ledger.version, guard=ledger.guard)
-    live = current_specs(view, app)
-    history = History(app=app, versions=(), ledger=replace(ledger, versions=known), live=live)
+    for number, facts in known.items():
+        if facts.confirmed:
+            behind = tuple(name for name in facts.behind if name not in facts.confirmed)
+            known[number] = replace(facts, behind=behind, confirmed=())
+    history = History(
+        app=app,
+        versions=(),
+        ledger=replace(ledger, versions=known),
+        live=current_specs(view, app),
+        journals={one.spec.name: entries_of(view, one) for one in view.services_of_app(app)},
+    )
     if len(known) == len(versions):
         return replace(history, versions=tuple(versions))
     for version in versions:

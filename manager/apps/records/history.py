@@ -4,12 +4,13 @@ A *release* is what a version has apart from settings, replicas and restarts. It
 number for each service: that of the version which introduced the service's code.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from shoal.model.apps.journal import SpecEntry
 from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
@@ -31,12 +32,13 @@ class Lag(NamedTuple):
 
 
 class History(Struct, frozen=True, kw_only=True):
-    """`versions` are in the order of their numbers, and `live` has the services' specs."""
+    """`versions` are in the order of their numbers. `live` and `journals` are by service."""
 
     app: str
     versions: tuple[AppVersion, ...]
     ledger: AppLedger
     live: Specs
+    journals: Mapping[str, Sequence[SpecEntry]]
 
     @property
     def last_number(self) -> int:
@@ -147,6 +149,7 @@ class History(Struct, frozen=True, kw_only=True):
         A broken service that is still there does not count against a deploy that left it out,
         nor against any release if it has never worked: a rollback would leave it alone too.
         A rollback that has restored its services counts once another deploy has followed it.
+        A partly updated app counts if a hotfix gave it its release.
         """
         running = self.release_of(self.live)
 
@@ -162,10 +165,12 @@ class History(Struct, frozen=True, kw_only=True):
                 return bool(self.ledger.attempt) or version is not self.last_release_change()
             return version.state is VersionState.DEPLOYED
 
+        good = list(filter(has_worked, self.versions))
+        hotfixes = [self.release(v) for v in good if v.source in (ENGINE_API, EDIT)]
         return [
             version
-            for version in self.versions
-            if has_worked(version) and not self.facts(version).behind
+            for version in good
+            if not self.facts(version).behind or self.release(version) in hotfixes
             if all(is_left_alone(version, name) for name in self.facts(version).unproven)
         ]
 
@@ -217,6 +222,8 @@ class History(Struct, frozen=True, kw_only=True):
         """Add a version, or replace the one with its number."""
         if facts is not None and facts.behind and self._was_whole(version, facts):
             facts = replace(facts, behind=())
+        if self.numbered(version.number) == version and facts in (None, self.facts(version)):
+            return self
         versions = {**{one.number: one for one in self.versions}, version.number: version}
         known = {**self.ledger.versions, version.number: facts or self.facts(version)}
         return replace(self.with_ledger(versions=known), versions=tuple(versions.values()))

@@ -1,12 +1,10 @@
 """The one reader and the one writer of an app's history. Pure."""
 
-from datetime import datetime
-
 from msgspec.structs import replace
 
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history import History
-from manager.apps.records.observation import observed
+from manager.apps.records.journal_outcomes import with_outcomes
 from manager.apps.records.overrides import with_overrides
 from manager.apps.records.versions import running_rollout, stored_versions
 from manager.store.codec import encode_object
@@ -20,15 +18,12 @@ from shoal.model.errors import InvalidArgument, NotFound
 VERSION_BYTES = 1 << 20
 
 
-def read_history(view: View, app: str, now: datetime | None = None) -> History:
-    """Return the history, with all that has happened since it was stored.
-
-    A reader that stores it gives `now`, so that the age of tasks counts.
-    """
-    stored = observed(view, adopted_history(view, app), now)
+def read_history(view: View, app: str) -> History:
+    """Return the stored history, with what the services' journals have added since."""
+    stored = with_outcomes(view, adopted_history(view, app))
     history = with_overrides(view, stored)
     if history.last_number != stored.last_number:
-        return _trimmed(view, observed(view, history, now))
+        return _trimmed(view, with_outcomes(view, history))
     for last in history.versions[-1:]:
         is_scaled = last.services != history.live and are_same_specs(
             last.services, history.live
@@ -39,8 +34,8 @@ def read_history(view: View, app: str, now: datetime | None = None) -> History:
     return history
 
 
-def existing_history(view: View, app: str, now: datetime | None = None) -> History:
-    if not (history := read_history(view, app, now)).versions:
+def existing_history(view: View, app: str) -> History:
+    if not (history := read_history(view, app)).versions:
         raise NotFound(f"app {app} not found")
     return history
 

@@ -16,6 +16,7 @@ from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
 from shoal.model.autoscaling.settings import MANUAL_LABEL, active_scale_settings
+from shoal.model.changes import Change, Create, Delete, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
@@ -41,6 +42,30 @@ SpecChange = tuple[ServiceSpec | None, ServiceSpec | None]
 def edits_of(view: View, app: str) -> tuple[ManualEdit, ...]:
     stored = view.keyed(AppEdits, app)
     return stored.edits if stored is not None else ()
+
+
+def recording_edits(
+    view: View, app: str, changes: Iterable[SpecChange], caller: Caller, now: datetime
+) -> tuple[Change, ...]:
+    """Return the change that notes what a caller has changed outside the project's files."""
+    edits = edits_of(view, app)
+    for change in changes:
+        edits = with_edit(edits, change, caller, now)
+    return storing_edits(view, app, edits, now)
+
+
+def storing_edits(
+    view: View, app: str, edits: tuple[ManualEdit, ...], now: datetime
+) -> tuple[Change, ...]:
+    if edits == edits_of(view, app):
+        return ()
+    if (stored := view.keyed(AppEdits, app)) is None:
+        return (
+            Create(
+                AppEdits(id=AppEdits.id_for(app), created_at=now, updated_at=now, edits=edits)
+            ),
+        )
+    return (Update(replace(stored, edits=edits, updated_at=now)) if edits else Delete(stored),)
 
 
 def with_edit(

@@ -1,20 +1,69 @@
-"""Enters the verdict of a rollout or a start into the app's history."""
+"""Enters the verdict of a rollout or a start into the journals and the app's history."""
 
+from collections.abc import Collection, Iterable, Iterator
 from datetime import datetime
 
 from msgspec.structs import replace
 
-from manager.apps.records.history import History
-from manager.apps.records.observation import with_working
+from manager.apps.records.history import History, is_of_settings
 from manager.apps.records.rollback_choice import is_after_failure
-from manager.apps.specs.health import found_no_node
-from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of
+from manager.orchestration.orchestrator.slots import has_same_tasks
+from manager.orchestration.orchestrator.spec_journal import marked
 from manager.view import View
+from shoal.model.apps.journal import Outcome
 from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.changes import Change
 from shoal.model.defaults import is_job
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.ids import TaskID
+from shoal.model.rollouts import AppRollout, Phase, StepState
+
+
+def marking_steps(
+    view: View,
+    history: History,
+    rollout: AppRollout,
+    names: Iterable[str],
+    silent: Collection[str],
+) -> Iterator[Change]:
+    """Yield the changes that give the journals of these services a rollout's findings."""
+    version = history.numbered(rollout.app_version) if rollout.is_last_version else None
+    specs = version.services if version is not None else history.live
+    untried = history.facts(version).untried if version is not None else ()
+    awaits_nodes = _lacks_only_nodes(view, rollout)
+    for name in names:
+        service, phase = view.service_named(name), rollout.services[name].now.phase
+        if service is None or not is_same_spec(specs.get(name), service.spec):
+            continue
+        if name in silent:
+            if version is not None and version.state is not VersionState.DEPLOYED:
+                yield from marking_silent(view, history, version, [name])
+        elif phase is not Phase.SUCCEEDED:
+            yield from marked(view, service, Outcome.TRYING) if awaits_nodes else ()
+        elif name not in untried and readiness_of(view, service).ready:  # or just started
+            yield from marked(view, service, Outcome.WORKED)
+
+
+def marking_silent(
+    view: View, history: History, version: AppVersion, names: Iterable[str]
+) -> Iterator[Change]:
+    """Yield the changes for services that run but do not respond, unless their specs have."""
+    good = [
+        other
+        for other in history.versions
+        if other.number < version.number and other.state is VersionState.DEPLOYED
+    ]
+    for service in filter(None, map(view.service_named, names)):
+        spec = service.spec
+        old = good[-1].services.get(spec.name) if good else None
+        if old is None or not is_same_spec(version.services.get(spec.name), spec):
+            continue
+        if not (
+            is_same_spec(old, spec) or (is_of_settings(version) and has_same_tasks(old, spec))
+        ):
+            yield from marked(view, service, Outcome.SILENT)
 
 
 def with_verdict(
@@ -22,16 +71,6 @@ def with_verdict(
 ) -> History:
     """Note how a rollout has ended. A version that succeeded once stays deployed."""
     version = history.numbered(rollout.app_version) if rollout.is_last_version else None
-    specs = version.services if version is not None else history.live
-    untried = history.facts(version).untried if version is not None else ()
-    proven = (
-        name
-        for name, step in rollout.services.items()
-        if name not in untried  # it may have been started just now
-        if step.now.phase is Phase.SUCCEEDED and (service := view.service_named(name))
-        if is_same_spec(specs.get(name), service.spec) and readiness_of(view, service).ready
-    )
-    history = with_working(history, proven)
     has_failed = rollout.result is not None and not rollout.result.succeeded
     if version is not None and version.state is not VersionState.DEPLOYED:
         left_out = {*history.facts(version).unproven} - rollout.services.keys()
@@ -69,6 +108,14 @@ def _has_restored(history: History, rollout: AppRollout, version: AppVersion) ->
         )
         for name, step in failed.items()
     )
+
+
+def found_no_node(view: View, step: StepState) -> bool:
+    """Whether a rollout has given a service up because no node could take its task."""
+    if (failure := step.failure) is not None:
+        return not failure.node if failure.task_id else failure.message == NO_NODE
+    task = view.task(TaskID(step.blamed_task))
+    return task is not None and task.node_id is None
 
 
 def _lacks_only_nodes(view: View, rollout: AppRollout) -> bool:

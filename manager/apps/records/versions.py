@@ -1,6 +1,6 @@
 """An app's stored versions. A deploy stores its version before it changes a service. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 
 from manager.view import View
@@ -36,11 +36,16 @@ def overruled(view: View, app: str, number: int) -> str:
 
 
 def next_version(
-    view: View, app: str, stored: Sequence[AppVersion], source: str, now: datetime
+    view: View,
+    app: str,
+    stored: Sequence[AppVersion],
+    source: str,
+    now: datetime,
+    specs: Mapping[str, ServiceSpec] | None = None,
 ) -> AppVersion:
-    """Build the version that follows `stored` from the app's services in this view."""
+    """Build the version that follows `stored` from `specs`, or from the app's services."""
     number = stored[-1].number + 1 if stored else 1
-    specs = current_specs(view, app)
+    specs = specs or current_specs(view, app)
     targets = (
         attachment.target
         for spec in specs.values()

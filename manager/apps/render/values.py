@@ -16,7 +16,8 @@ from manager.apps.render.trust import confined_setting, unattributed_setting, un
 from manager.apps.specs.service_specs import named
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
-from manager.apps.state.app_state import AppState, judged_history, read_state
+from manager.apps.state.app_state import AppState, read_state
+from manager.apps.state.failed_values import judged_history
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.scale import is_same_spec

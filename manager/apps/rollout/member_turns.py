@@ -9,9 +9,9 @@ from datetime import datetime, timedelta
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
-from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import Trouble
 from manager.member_groups import groups_of_specs
+from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.unhealthy_members import record_of
 from manager.serving import is_on_down_node, is_unhealthy
 from manager.view import View

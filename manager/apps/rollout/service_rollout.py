@@ -18,13 +18,12 @@ from manager.apps.rollout.address_budget import AddressBudget
 from manager.apps.rollout.canary.standing import CanaryGate, CanaryStage
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.rollout.sleeping_services import OldVersionWake
-from manager.apps.specs.service_specs import has_same_tasks
 from manager.apps.specs.service_watch import ServiceWatch, Trouble, is_lack_of_room
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
 from manager.orchestration.orchestrator.readiness import Readiness, trouble_of, update_state
-from manager.orchestration.orchestrator.slots import unreachable
+from manager.orchestration.orchestrator.slots import has_same_tasks, unreachable
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
 from manager.replicas import is_asleep

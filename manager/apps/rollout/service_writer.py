@@ -18,10 +18,8 @@ from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
-from manager.apps.specs.health import was_rolled_back
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.state.app_records import AppRecords
-from manager.apps.state.failed_values import first_run_failures
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
@@ -29,6 +27,11 @@ from manager.control.services import ServiceUpdate, changed_service
 from manager.control.waking import waking
 from manager.orchestration.orchestrator.fallback import fallback_spec
 from manager.orchestration.orchestrator.readiness import update_state
+from manager.orchestration.orchestrator.spec_journal import (
+    entries_of,
+    is_unpromoted,
+    undone,
+)
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.replicas import is_asleep
 from manager.serving import AT_ONCE
@@ -39,11 +42,10 @@ from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.apps.ledger import AppLedger
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.apps.versions import AppVersion, app_of, short_name
-from shoal.model.canary.records import Canary
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, PermissionDenied, ResourceExhausted
@@ -51,9 +53,6 @@ from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
-
-_VERSIONS_PER_WRITE = 2
-"""More might not fit into a transaction."""
 
 
 class ServiceWriter:
@@ -102,23 +101,22 @@ class ServiceWriter:
         if not is_same_spec(present.spec, step.spec):
             raise Conflict(f"service {short_name(step.spec)} was changed meanwhile")
 
-    def _follows_canary(self, step: ServiceStep, present: Service) -> bool:
-        """Clients may have changed other services during it, which is a release of its own."""
-        canary = self._memory.keyed(Canary, present.id)
-        return step.action is Action.UPDATE and canary is not None and not canary.has_ended
+    def _entering(
+        self, before: Service | None, after: Service, now: datetime
+    ) -> tuple[Change, ...]:
+        """Return the journal's entry for a write. Starts and restarts have none."""
+        del before, after, now
+        return ()
 
-    async def _keep_evidence(self, step: ServiceStep) -> None:
-        """Record what a write would hide: that the old spec works, or that an update failed."""
-        view, name = self._memory, step.spec.name
-        present, ledger = view.service_named(name), view.keyed(AppLedger, self._app)
-        number = ledger.working.get(name, 0) if ledger is not None else 0
-        version = view.keyed(AppVersion, f"{self._app}/{number}")
-        working = version.services.get(name) if version is not None else None
-        if present is None:
-            return
-        is_new = step.action is Action.UPDATE and not is_same_spec(working, present.spec)
-        if is_new or was_rolled_back(present) or self._follows_canary(step, present):
-            await AppRecords(self._operations, self._clock, self._app).catch_up()
+    async def _close_clients_version(self, step: ServiceStep) -> None:
+        """What clients have changed meanwhile is a release of its own."""
+        view = self._memory
+        last = max((v.number for v in view.all_keyed(AppVersion, self._app)), default=0)
+        journals = view.all_keyed(SpecJournal, self._app)
+        if step.action is not Action.KEEP and any(
+            journal.entries[-1].app_version > last for journal in journals
+        ):
+            await AppRecords(self._operations, self._clock, self._app).store_history()
 
     async def apply(self, step: ServiceStep) -> None:
         """Write a service's spec and registry credentials."""
@@ -140,6 +138,7 @@ class ServiceWriter:
                 changed = replace(changed, update_status=begun)
             change = self._with_credentials(step, present, changed or present)
             changes: tuple[Change, ...] = (change,) if change else ()
+            entry = self._entering(present, changed, now) if changed else ()
             if present is None and changed is not None:
                 may_stop = not self._starts and step.spec.name in self._stopped
                 by_admin = not caller_is_limited()
@@ -150,12 +149,12 @@ class ServiceWriter:
                 wanted = change.object if change else None
                 if self._starts:
                     service = wanted if isinstance(wanted, Service) else present
-                    return Group(starting(view, service, now), "started")
+                    return Group((*starting(view, service, now), *entry), "started")
                 if isinstance(wanted, Service):
                     changes = stopping(view, wanted, now)
-            return Group(changes, f"deploy of {self._app}")
+            return Group((*changes, *entry), f"deploy of {self._app}")
 
-        await self._keep_evidence(step)
+        await self._close_clients_version(step)
         await self.commit(decide)
         if self._starts:
             self._stopped.discard(step.spec.name)
@@ -203,37 +202,27 @@ class ServiceWriter:
 
     async def roll_back(self, service: Service, *, by_user: bool = False) -> None:
         """Restore the last spec that worked, unless the service has changed meanwhile."""
-        is_complete = False
 
         def decide() -> Group:
-            nonlocal is_complete
             view, now = self._memory, self._clock.now()
-            present, is_complete = view.service(service.id), True
+            present = view.service(service.id)
             if present is None or present.spec_version != service.spec_version:
                 return Group(())
             request = ServiceUpdate(
                 spec=present.spec, version=present.version, rollback="previous"
             )
-            present = replace(present, previous_spec=fallback_spec(view, present))
-            failures = first_run_failures(view, self._operations.sealer, present.spec, now)
-            old = changed_service(view, present, request, now)
-            restoring = stopping(view, old, now) if is_stopped(view, present) else [Update(old)]
+            entries = entries_of(view, present)
+            has_failed = not (by_user or is_unpromoted(view, present, entries[-1]))
+            earlier = replace(present, previous_spec=fallback_spec(view, present))
+            old = changed_service(view, earlier, request, now)
             changes = (
-                *restoring,
-                *failures,
+                *(stopping(view, old, now) if is_stopped(view, present) else [Update(old)]),
+                *undone(view, present, old, now, has_failed=has_failed),
                 *(overriding(view, present, old) if by_user else ()),
             )
-            versions = [
-                c
-                for c in failures
-                if isinstance(c, Update) and isinstance(c.object, AppVersion)
-            ]
-            if len(versions) > _VERSIONS_PER_WRITE:
-                changes, is_complete = (versions[0],), False
             return Group(changes, f"deploy of {self._app}")
 
-        while not is_complete:
-            await self.commit(decide)
+        await self.commit(decide)
 
     async def complete_early(self, service: Service) -> None:
         """Mark an update as completed, if its canary allows that by now."""
@@ -255,7 +244,6 @@ class ServiceWriter:
                 return None
             return Update(replace(present, update_status=None, updated_at=self._clock.now()))
 
-        await self._keep_evidence(step)
         with suppress(PermissionDenied):  # a deployer leaves a privileged service as it is
             await self._write(decide)
 
@@ -282,8 +270,6 @@ class ServiceWriter:
 class StartWriter(ServiceWriter):
     """Starts a service for the action `create`, and replaces its tasks for `update`."""
 
-    _has_caught_up = False
-
     @override
     async def apply(self, step: ServiceStep) -> None:
         def decide() -> tuple[Change, ...]:
@@ -305,12 +291,7 @@ class StartWriter(ServiceWriter):
                 return waking(view, service.id, "it was started", now).changes
             return starting(view, service, now) if is_stopped(view, service) else ()
 
-        if step.action is Action.UPDATE and not self._has_caught_up:
-            # The previous spec shows what a client has changed, and a restart replaces it.
-            await AppRecords(self._operations, self._clock, self._app).catch_up()
-            self._has_caught_up = True
         if step.action is not Action.KEEP:
-            await self._keep_evidence(step)
             await self.commit(lambda: Group(decide(), "started"))
             self._stopped.discard(step.spec.name)
 

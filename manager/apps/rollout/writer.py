@@ -1,6 +1,7 @@
 """The store writes of one stored rollout. They fail once another request has overruled it."""
 
 from collections.abc import Callable, Collection
+from datetime import datetime
 
 from msgspec.structs import replace
 from typing_extensions import override
@@ -8,13 +9,14 @@ from typing_extensions import override
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history_store import history_changes
-from manager.apps.records.observation import observed, with_unanswered
-from manager.apps.records.outcomes import with_verdict
+from manager.apps.records.journal_outcomes import with_outcomes
+from manager.apps.records.outcomes import marking_steps, with_verdict
 from manager.apps.records.versions import overruled, stored_versions
 from manager.apps.rollout.caller_rights import lost_rights
 from manager.apps.rollout.service_writer import ServiceWriter
 from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
+from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.store.draft import Draft
 from manager.store.keyed_changes import put
 from manager.view import View
@@ -75,6 +77,12 @@ class RolloutWriter(ServiceWriter):
         super().check_current()
 
     @override
+    def _entering(
+        self, before: Service | None, after: Service, now: datetime
+    ) -> tuple[Change, ...]:
+        return journaled(self._memory, before, after, now, rollout=self._rollout)
+
+    @override
     def _wanted_scale(self, step: ServiceStep, present: Service) -> ServiceSpec:
         specs = self.version().services if self._rollout.is_last_version else {}
         return specs.get(step.spec.name, present.spec)
@@ -117,10 +125,22 @@ class RolloutWriter(ServiceWriter):
                 is_removed = not stored_versions(self._memory, self._app)
                 changes = (Delete(stored) if is_removed else self._update(changed(stored)),)
                 if check is not None and not is_removed:
-                    changes += (put(self._memory, check),)
+                    changes += self._checking(changed(stored), check)
             return Group(changes, f"deploy of {self._app}"), None
 
         await uninterrupted(self._operations.writer.write(decide))
+
+    def _checking(self, rollout: AppRollout, check: RolloutCheck) -> tuple[Change, ...]:
+        """A spec counts as silent at once, because another request may cut the check short."""
+        view, before = self._memory, self._memory.keyed(RolloutCheck, self._app)
+        names = {
+            *check.silent,
+            *(before.silent if before and before.rollout == check.rollout else ()),
+        }
+        history = adopted_history(view, self._app)
+        return put(view, check), *marking_steps(
+            view, history, rollout, sorted(names), check.silent
+        )
 
     async def finish(
         self,
@@ -153,16 +173,15 @@ class RolloutWriter(ServiceWriter):
         unanswered: Collection[str],
     ) -> tuple[Change, ...]:
         """It stores no version of the Engine API, for which a full store has no room."""
-        view, now = self._memory, self._clock.now()
-        rollout, history = (
-            ended(view, self.stored() or self._rollout),
-            adopted_history(view, self._app),
-        )
-        if self.version().state is not VersionState.DEPLOYED and rollout.is_last_version:
-            history = with_unanswered(history, self.version(), unanswered)
-        history = with_verdict(view, observed(view, history, now), rollout, state, now)
+        view, now = Draft(self._memory), self._clock.now()
+        rollout = ended(view, self.stored() or self._rollout)
+        history = with_outcomes(view, adopted_history(view, self._app))
+        marks = tuple(marking_steps(view, history, rollout, rollout.services, unanswered))
+        view.apply(marks)
+        history = with_outcomes(view, adopted_history(view, self._app))
+        history = with_verdict(view, history, rollout, state, now)
         history = with_rollout_judged(view, self._operations.sealer, history, rollout)
-        return history_changes(view, history)
+        return *marks, *history_changes(view, history)
 
     def _update(self, rollout: AppRollout) -> Change:
         if not rollout.is_running:

@@ -199,8 +199,3 @@ def can_overlap(spec: ServiceSpec) -> bool:
         or (template.placement is not None and template.placement.max_replicas)
         or (reserved is not None and reserved.generic_resources)
     )
-
-
-def has_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
-    """Whether two specs give equal tasks, apart from restarts."""
-    return compare_specs(with_force_update(one, 0), with_force_update(other, 0))[0]

@@ -11,6 +11,7 @@ import msgspec
 
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.readiness import (
+    CRASHES,
     IN_PROGRESS,
     NO_NODE,
     PAUSED,
@@ -48,7 +49,6 @@ from shoal.model.run_options import run_options
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
 
-CRASHES = 3
 """This many exits in one slot are a crash loop. Fewer are common while a database starts."""
 NO_ROOM_WAIT = timedelta(seconds=15)
 ERROR_WAIT = timedelta(seconds=60)

@@ -1,26 +1,27 @@
-"""Records where an app was deployed from, manual edits, and what its tasks have shown.
+"""Records where an app was deployed from, and the other facts that no transaction needs.
 
 A failed write is logged and does not fail the request, which may be the one that frees a full
 store.
 """
 
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Sequence
 
 import structlog
 from msgspec.structs import replace
 
-from manager.apps.records.history_store import history_changes, read_history
-from manager.apps.records.manual_edits import REPLICAS, SpecChange, edits_of, with_edit
-from manager.apps.state.failed_values import with_rollout_judged
+from manager.apps.records.history_store import history_changes
+from manager.apps.records.manual_edits import REPLICAS, edits_of, storing_edits
+from manager.apps.state.failed_values import judged_history
 from manager.control.operations import Operations
+from manager.orchestration.orchestrator import spec_journal
+from manager.store.draft import Draft
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
-from shoal.common.engine_http.callers import current_caller
-from shoal.model.apps.records import AppEdits, AppOrigin, ManualEdit, ProjectOrigin
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.apps.journal import journal_key
+from shoal.model.apps.records import AppOrigin, ProjectOrigin
+from shoal.model.changes import Change, Create, Group, Update
 from shoal.model.errors import ClusterError
 from shoal.model.rebalancing import RebalancedServices
-from shoal.model.rollouts import AppRollout
 from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 
 _log = structlog.get_logger(__name__)
@@ -35,14 +36,18 @@ class AppRecords:
         self._clock = clock
         self._app = app
 
-    async def catch_up(self) -> None:
-        """Store what has worked and what clients have changed, before a write hides it."""
-        view, sealer = self._memory, self._operations.sealer
+    async def store_history(self) -> None:
+        """Store the version of the clients' changes, so that later writes are no part of it."""
 
         def decide() -> Sequence[Change]:
-            history = read_history(view, self._app, self._clock.now())
-            rollout = view.keyed(AppRollout, self._app)
-            return history_changes(view, with_rollout_judged(view, sealer, history, rollout))
+            view, now = Draft(self._memory), self._clock.now()
+            for key in map(journal_key, view.services_of_app(self._app)):
+                # A leader before 0.5 stores no outcomes, and rolls back by the ledger.
+                for group in spec_journal.decide(view, key, now, self._operations.ids).groups:
+                    view.apply(group.changes)
+            return history_changes(
+                view, judged_history(view, self._operations.sealer, self._app)
+            )
 
         await self.write(decide)
 
@@ -102,17 +107,6 @@ class AppRecords:
 
         await self._write(decide)
 
-    async def record_edits(self, changes: Collection[SpecChange]) -> None:
-        """Record that the caller changed services outside the project's files."""
-
-        def decide() -> Change | None:
-            edits = edits_of(self._memory, self._app)
-            for change in changes:
-                edits = with_edit(edits, change, current_caller(), self._clock.now())
-            return self._edits_change(edits)
-
-        await self._write(decide)
-
     async def forget_edits(self, services: Collection[str], unscaled: Collection[str]) -> None:
         """Forget the edits of services that match the project again.
 
@@ -121,24 +115,16 @@ class AppRecords:
         if not edits_of(self._memory, self._app):
             return
 
-        def decide() -> Change | None:
-            return self._edits_change(
+        def decide() -> Sequence[Change]:
+            kept = tuple(
                 edit
                 for edit in edits_of(self._memory, self._app)
                 if edit.service not in services
                 or (edit.setting == REPLICAS and edit.service in unscaled)
             )
+            return storing_edits(self._memory, self._app, kept, self._clock.now())
 
-        await self._write(decide)
-
-    def _edits_change(self, wanted: Iterable[ManualEdit]) -> Change | None:
-        stored, now = self._memory.keyed(AppEdits, self._app), self._clock.now()
-        if (edits := tuple(wanted)) == edits_of(self._memory, self._app):
-            return None
-        if stored is None:
-            identity = AppEdits.id_for(self._app)
-            return Create(AppEdits(id=identity, created_at=now, updated_at=now, edits=edits))
-        return Update(replace(stored, edits=edits, updated_at=now)) if edits else Delete(stored)
+        await self.write(decide)
 
     async def _write(self, decide: Callable[[], Change | None]) -> None:
         await self.write(lambda: (change,) if (change := decide()) else ())

@@ -1,7 +1,6 @@
 """One value for what an app's owner wants. Reading it parses files, so use a thread."""
 
 from collections.abc import Mapping
-from datetime import datetime
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -9,20 +8,17 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import AppService, in_order
 from manager.apps.files.uses import UseFinder
 from manager.apps.records.history import History, Specs
-from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import added_domains, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.records.versions import running_rollout
 from manager.apps.specs.service_specs import named
-from manager.apps.state.failed_values import with_rollout_judged
 from manager.apps.state.settings import Running, SettingsState, ValueReader
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
 from shoal.model.apps.compose_files import WrittenProject
-from shoal.model.rollouts import AppRollout
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -121,12 +117,3 @@ def _of_removed_services(
         name: {k: kept for k, kept in reader.of(spec, sources.of(spec)).items() if k in keys}
         for name, spec in specs.items()
     }
-
-
-def judged_history(
-    view: View, sealer: Sealer, app: str, now: datetime | None = None
-) -> History:
-    """Return the history for `read_state`, with the values that have just failed."""
-    return with_rollout_judged(
-        view, sealer, read_history(view, app, now), view.keyed(AppRollout, app)
-    )

@@ -1,24 +1,30 @@
 """Finds the stored values with which services have failed. May read Compose files."""
 
 from collections.abc import Sequence
-from datetime import datetime
 
 from msgspec.structs import replace
 
 from manager.apps.records.history import History
-from manager.apps.records.history_store import history_changes, read_history
+from manager.apps.records.history_store import read_history
+from manager.apps.records.journal_outcomes import outcome_in
+from manager.apps.records.outcomes import found_no_node
 from manager.apps.records.settings import SECRET, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import mark_of, values_in
-from manager.apps.specs.health import found_no_node, last_crashed_spec, was_rolled_back
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.model.apps.journal import Outcome
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import VersionState, app_of
 from shoal.model.canary.records import Canary
-from shoal.model.changes import Change
-from shoal.model.rollouts import AppRollout, Phase, StoredStep
+from shoal.model.rollouts import AppRollout, StoredStep
 from shoal.model.spec.service import ServiceSpec
+
+
+def judged_history(view: View, sealer: Sealer, app: str) -> History:
+    """Return the history with the values that have just failed."""
+    return with_rollout_judged(
+        view, sealer, read_history(view, app), view.keyed(AppRollout, app)
+    )
 
 
 def _with_starts_judged(view: View, sealer: Sealer, history: History) -> History:
@@ -43,7 +49,8 @@ def with_rollout_judged(
         version.services[name]
         for name, step in rollout.services.items()
         if version is not None and name in version.services
-        if _has_failed(view, rollout, step, version.services[name])
+        if outcome_in(history, version, name) is Outcome.FAILED
+        or _has_failed(view, rollout, step, version.services[name])
         if not (
             found_no_node(view, step.now)
             and _needs_same_node(version.services[name], history.working(name))
@@ -55,18 +62,15 @@ def with_rollout_judged(
 
 
 def _has_failed(view: View, rollout: AppRollout, step: StoredStep, spec: ServiceSpec) -> bool:
-    if (failure := step.now.failure) is None and not step.now.rolls_back_for:
-        # The stored step lags behind the updater and the canary.
+    """Whether a step has failed in a way that the journal does not show."""
+    if (failure := step.now.failure) is None:
         canary = view.keyed(Canary, step.service_id or "")
-        return rollout.is_running and (
-            (step.now.phase is Phase.WATCHING and _has_crashed(view, spec))
-            or (canary is not None and canary.rollout == rollout.uid and canary.has_failed)
-        )
+        is_own = canary is not None and canary.rollout == rollout.uid
+        return rollout.is_running and canary is not None and is_own and canary.has_failed
     service = view.service_named(spec.name)
     is_live = service is not None and is_same_spec(service.spec, spec)
-    was_tried = step.action != "keep" and (failure is None or failure.rolled_back)
     # Otherwise a client's change may have ended the step, which says nothing about its values.
-    return was_tried or is_live or _has_crashed(view, spec)
+    return is_live or (step.action != "keep" and failure.rolled_back)
 
 
 def _needs_same_node(spec: ServiceSpec, working: ServiceSpec | None) -> bool:
@@ -75,14 +79,6 @@ def _needs_same_node(spec: ServiceSpec, working: ServiceSpec | None) -> bool:
         return False
     template = replace(spec.task_template, container_spec=working.task_template.container_spec)
     return is_same_spec(replace(spec, task_template=template), working)
-
-
-def _has_crashed(view: View, spec: ServiceSpec) -> bool:
-    """Whether the updater has rolled this spec back, which its rollout may not know yet."""
-    service = view.service_named(spec.name)
-    if service is None or not was_rolled_back(service):
-        return False
-    return is_same_spec(last_crashed_spec(view, service), spec)
 
 
 def with_failed_values(
@@ -111,24 +107,3 @@ def with_failed_values(
             ):
                 marks.add(mark_of(key, entry.current))
     return history.with_ledger(failed_values=tuple(sorted(marks)))
-
-
-def first_run_failures(
-    view: View, sealer: Sealer, spec: ServiceSpec, now: datetime
-) -> Sequence[Change]:
-    """Return the changes for a spec that was stored while it was stopped, and fails now."""
-    history = read_history(view, app_of(spec.labels), now)
-    since = history.ledger.working.get(spec.name, history.last_number)
-    untried = [
-        version
-        for version in history.versions
-        if version.number > since and version.state is VersionState.DEPLOYED
-        if is_same_spec(version.services.get(spec.name), spec)
-    ]
-    if not untried or is_same_spec(history.working(spec.name), spec):
-        return ()
-    for version in untried:
-        history = history.with_version(
-            replace(version, state=VersionState.FAILED, updated_at=now)
-        )
-    return history_changes(view, with_failed_values(view, sealer, history, [spec]))

@@ -12,7 +12,7 @@ from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, v
 from manager.backup.volumes.volume_users import services_using
 from manager.control.lookup import find_node
 from manager.member_groups import groups_of_app
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out

@@ -10,7 +10,7 @@ from manager.monitoring.problems.causes import Cause, memory_limit
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.service_state import Standing
 from manager.monitoring.problems.volumes import volume_actions
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks, constraints_of
+from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks, constraints_of
 from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.serving import is_unhealthy
 from manager.view import View

@@ -20,6 +20,7 @@ from manager.orchestration.allocator import (
 )
 from manager.orchestration.control_loop import (
     cleanup_rules,
+    journal_rules,
     lifecycle_rules,
     member_rules,
     network_rules,
@@ -55,6 +56,7 @@ from manager.orchestration.orchestrator import (
     service_removal,
     shutdowns,
     sidecar_pairs,
+    spec_journal,
     stalled_starts,
     standby,
     stopped_services,
@@ -191,6 +193,9 @@ TABLE: tuple[Row, ...] = (
         service_rules.all_services,
         rolling_update.decide,
         UPDATE_MESSAGE,
+    ),
+    Row(
+        "spec journals", journal_rules.journal, journal_rules.all_journals, spec_journal.decide
     ),
     Row(
         "image first",

@@ -3,10 +3,9 @@
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.slots import compare_specs
+from manager.orchestration.orchestrator.spec_journal import entries_of, working_spec
 from manager.view import View
-from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.scale import is_same_spec, with_scale_of
-from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.defaults import mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
@@ -20,11 +19,7 @@ def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
 
 def has_working_spec(view: View, service: Service) -> bool:
     """Whether the service's present spec is the last one that worked."""
-    name, app = service.spec.name, app_of(service.spec.labels)
-    ledger = view.keyed(AppLedger, app)
-    number = ledger.working.get(name, 0) if ledger is not None else 0
-    version = view.keyed(AppVersion, f"{app}/{number}")
-    return version is not None and is_same_spec(version.services.get(name), service.spec)
+    return is_same_spec(working_spec(view, service, entries_of(view, service)), service.spec)
 
 
 def first_tasks(view: View, service: Service) -> list[Task]:
@@ -48,17 +43,11 @@ def first_tasks(view: View, service: Service) -> list[Task]:
 
 def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:
     """Return the last spec that worked, unless it is the present one or is not known."""
-    spec, previous, app = service.spec, service.previous_spec, app_of(service.spec.labels)
-    ledger = view.keyed(AppLedger, app) if app else None
-    if ledger is None or previous is None:
+    spec, previous = service.spec, service.previous_spec
+    if previous is None:
         return None
-    versions = view.all_keyed(AppVersion, app)
-    specs = {version.number: version.services.get(spec.name) for version in versions}
-    working = specs.get(ledger.working.get(spec.name, 0))
-    is_up_to_date = all(map(ledger.knows, versions)) and any(
-        is_same_spec(previous, known) for known in specs.values()
-    )
-    if working is None or not is_up_to_date or mode_of(working) is not mode_of(spec):
+    working = working_spec(view, service, entries_of(view, service))
+    if working is None or mode_of(working) is not mode_of(spec):
         return None
     if is_same_spec(working, spec):
         return None

@@ -10,6 +10,11 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from manager.orchestration.orchestrator import one_shots, waivers
+from manager.orchestration.orchestrator.global_nodes import (
+    constraints_of,
+    excluded_by_platform,
+    takes_tasks_now,
+)
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.restart import heal
 from manager.orchestration.orchestrator.slots import (
@@ -18,15 +23,13 @@ from manager.orchestration.orchestrator.slots import (
     by_slot,
     is_finished,
 )
-from manager.view import View, is_shutting_down, is_stopped
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group
-from shoal.model.constraints import Constraint, first_unmet, parse_all
+from shoal.model.constraints import Constraint, first_unmet
 from shoal.model.defaults import Mode, mode_of
-from shoal.model.errors import InvalidArgument
-from shoal.model.ids import IdSource, NodeID, ServiceID
-from shoal.model.node_platforms import platform_name, platform_of, supports
+from shoal.model.ids import IdSource, ServiceID
+from shoal.model.node_platforms import platform_name, platform_of
 from shoal.model.objects import Node, Task
-from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState
 
 
@@ -54,46 +57,6 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for tasks in tasks_by_slot.values():  # the remaining slots belong to removed nodes
         groups.extend(stop_wanted(make, tasks, "its node was removed"))
     return Decision(groups=tuple(groups)) if groups else NOTHING
-
-
-def eligible_nodes(view: View, spec: ServiceSpec) -> list[Node]:
-    """Return the nodes that accept new tasks and meet the spec's constraints and platforms."""
-    constraints, excluded = constraints_of(spec) or (), excluded_by_platform(view, spec)
-    return [
-        node
-        for node in view.nodes()
-        if takes_tasks_now(view, node) and first_unmet(constraints, node) is None
-        if node.id not in excluded
-    ]
-
-
-def excluded_by_platform(view: View, spec: ServiceSpec) -> set[NodeID]:
-    """Return the nodes that meet the constraints, but cannot run the image.
-
-    If none can run it, none is excluded. So the tasks stay pending and say why, and an update
-    to such an image fails instead of stopping every task.
-    """
-    placement = spec.task_template.placement
-    if placement is None or not placement.platforms:
-        return set()
-    nodes = [n for n in view.nodes() if n.description]
-    foreign = {n.id for n in nodes if not supports(placement.platforms, platform_of(n))}
-    if not foreign:
-        return set()
-    constraints = constraints_of(spec) or ()
-    allowed = {n.id for n in nodes if first_unmet(constraints, n) is None}
-    return allowed & foreign if allowed - foreign else set()
-
-
-def constraints_of(spec: ServiceSpec) -> tuple[Constraint, ...] | None:
-    """Return the parsed constraints; None if one is invalid, so that no node matches."""
-    placement = spec.task_template.placement
-    if placement is None:
-        return ()
-    try:
-        return parse_all(placement.constraints)
-    except InvalidArgument:
-        return None
 
 
 def _for_node(
@@ -133,17 +96,6 @@ def _are_waived(make: TaskMaker, node: Node, tasks: Sequence[Task]) -> bool:
         and not outdated.includes(task)
         for task in wanted
     )
-
-
-def accepts_new_tasks(node: Node) -> bool:
-    """Whether a node gets new tasks: ready, active and with a session."""
-    heard = node.state is NodeState.READY and node.lost_since is None
-    return heard and node.spec.availability == Availability.ACTIVE
-
-
-def takes_tasks_now(view: View, node: Node) -> bool:
-    """Whether a node accepts new tasks, and is not shutting down."""
-    return accepts_new_tasks(node) and not is_shutting_down(view, node.id)
 
 
 def stop_wanted(make: TaskMaker, tasks: Sequence[Task], reason: str) -> list[Group]:

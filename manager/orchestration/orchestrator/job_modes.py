@@ -8,10 +8,10 @@ an earlier iteration are removed. Called when the service, its tasks or a node c
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from manager.orchestration.orchestrator.global_mode import (
+from manager.orchestration.orchestrator.global_mode import stop_wanted
+from manager.orchestration.orchestrator.global_nodes import (
     constraints_of,
     excluded_by_platform,
-    stop_wanted,
     takes_tasks_now,
 )
 from manager.orchestration.orchestrator.lost_tasks import next_report_deadline

@@ -10,7 +10,9 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from manager.view import View
+from shoal.model.apps.journal import Outcome, SpecJournal, journal_key
 from shoal.model.apps.one_shot import as_one_shot, may_run_once
+from shoal.model.apps.scale import spec_digest
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState, app_of, short_name
 from shoal.model.changes import Change, Decision, Group, Update
 from shoal.model.defaults import endpoint_of
@@ -74,6 +76,9 @@ def conversion(view: View, service: Service, now: datetime) -> Decision | None:
         for task in tasks
     )
     changes.append(Update(replace(version, services={**version.services, spec.name: spec})))
+    if (journal := view.keyed(SpecJournal, journal_key(service))) is not None:
+        entry = replace(journal.entries[-1], digest=spec_digest(spec), outcome=Outcome.TRYING)
+        changes.append(Update(replace(journal, spec_version=number, entries=(entry,))))
     return Decision(groups=(Group(tuple(changes), reason="it exited with 0: it is a job"),))
 
 

@@ -8,7 +8,7 @@ import re
 
 import msgspec
 
-from manager.orchestration.orchestrator.global_mode import eligible_nodes
+from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.new_tasks import iteration_of
 from manager.orchestration.orchestrator.slots import (
     OutdatedTasks,
@@ -28,6 +28,8 @@ from shoal.model.states import UNHEALTHY, TaskState, UpdateState
 
 PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 IN_PROGRESS = (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
+CRASHES = 3
+"""After this many exits, a spec has failed."""
 NO_NODE = "no active node matches its placement constraints"
 
 

@@ -23,7 +23,7 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     is_restoring,
 )
 from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks
-from manager.orchestration.orchestrator.global_mode import (
+from manager.orchestration.orchestrator.global_nodes import (
     constraints_of,
     excluded_by_platform,
     takes_tasks_now,
@@ -40,6 +40,7 @@ from manager.orchestration.orchestrator.slots import (
     slot_key_of,
     why_it_must_leave,
 )
+from manager.orchestration.orchestrator.spec_journal import undone
 from manager.orchestration.orchestrator.unrestored import lacks_restored_data
 from manager.orchestration.orchestrator.update_rules import (
     is_completed_early,
@@ -243,7 +244,11 @@ class _Step:
     def _write(self, service: Service) -> Group:
         changed = msgspec.structs.replace(service, updated_at=self._now)
         status = service.update_status
-        return Group((Update(changed),), reason=status.message if status is not None else "")
+        changes: tuple[Change, ...] = (Update(changed),)
+        if service.spec_version != self._service.spec_version:
+            view = self._make.view
+            changes += undone(view, self._service, changed, self._now)
+        return Group(changes, reason=status.message if status is not None else "")
 
     def _too_many(self, failed: Sequence[TaskID]) -> bool:
         return len(failed) / max(self._progress.total, 1) > self._rule.max_failure_ratio

@@ -213,6 +213,13 @@ def compare_specs(old: ServiceSpec, new: ServiceSpec) -> tuple[bool, bool]:
     return False, without_constraints(before) == without_constraints(after)
 
 
+def has_same_tasks(one: ServiceSpec, other: ServiceSpec) -> bool:
+    """Whether two specs give equal tasks, apart from restarts."""
+    restarts = other.task_template.force_update
+    template = msgspec.structs.replace(one.task_template, force_update=restarts)
+    return compare_specs(msgspec.structs.replace(one, task_template=template), other)[0]
+
+
 def comparable_template(spec: ServiceSpec) -> TaskSpec:
     """Return the task template with mounts sorted, as `docker service update` reorders them."""
     template, container = spec.task_template, spec.task_template.container_spec

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from manager.capabilities import has_capability
 from manager.member_groups import group_of
 from manager.orchestration.orchestrator.clock_skew import is_in_future
-from manager.orchestration.orchestrator.global_mode import takes_tasks_now
+from manager.orchestration.orchestrator.global_nodes import takes_tasks_now
 from manager.orchestration.orchestrator.node_health import cluster_grace_period
 from manager.orchestration.orchestrator.slots import may_restart, slot_key_of
 from manager.replicas import effective_replicas

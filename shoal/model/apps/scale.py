@@ -1,6 +1,7 @@
 """Separates a service's replicas and restarts from the rest of its spec. Pure."""
 
 from collections.abc import Mapping
+from hashlib import sha256
 from operator import attrgetter
 
 import msgspec
@@ -42,6 +43,13 @@ def is_same_spec(one: ServiceSpec | None, other: ServiceSpec | None) -> bool:
     if one == other:
         return True
     return not _differ_plainly(one, other) and _unscaled(one) == _unscaled(other)
+
+
+def spec_digest(spec: ServiceSpec) -> str:
+    """Return a name that two specs share if `is_same_spec` holds for them."""
+    environment = sorted((spec.task_template.container_spec or ContainerSpec()).env)
+    text = msgspec.json.encode((_unscaled(spec), environment), order="sorted")
+    return sha256(text).hexdigest()[:16]
 
 
 def are_same_specs(one: Mapping[str, ServiceSpec], other: Mapping[str, ServiceSpec]) -> bool:

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
-from manager.orchestration.orchestrator.global_mode import accepts_new_tasks
+from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.view import View
 from shoal.model.api.host_paths import OLD_VERSION
 from shoal.model.apps.placement import PathRule, PathUse
