@@ -6,7 +6,6 @@ from msgspec.structs import replace
 
 from manager.apps.records.history import History
 from manager.apps.records.history_store import read_history
-from manager.apps.records.journal_outcomes import outcome_in
 from manager.apps.records.outcomes import found_no_node
 from manager.apps.records.settings import SECRET, read_settings
 from manager.apps.records.source_history import SourceHistory
@@ -49,7 +48,10 @@ def with_rollout_judged(
         version.services[name]
         for name, step in rollout.services.items()
         if version is not None and name in version.services
-        if outcome_in(history, version, name) is Outcome.FAILED
+        if any(
+            entry.rollout == rollout.uid and entry.outcome is Outcome.FAILED
+            for entry in history.journals.get(name, ())
+        )
         or _has_failed(view, rollout, step, version.services[name])
         if not (
             found_no_node(view, step.now)
