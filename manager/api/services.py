@@ -85,8 +85,7 @@ class ServiceHandlers:
         auth = call.request.headers.get(_AUTH, "")
         ignored = await self._ignored_volume_options(spec)
         notices = list(replication_notices(self._backend.operations.memory, None, spec))
-        storing = await self._versions.before_write(spec)
-        service_id = await self._backend.operations.services.create(spec, auth, storing)
+        service_id = await self._versions.create(spec, auth)
         return call.json(
             {"ID": service_id, "Warnings": [*_warnings(spec), *ignored, *notices] or None}, 201
         )
@@ -102,10 +101,7 @@ class ServiceHandlers:
             rollback=call.text("rollback"),
         )
         ignored = await self._ignored_volume_options(spec)
-        storing = await self._versions.before_write(spec)
-        before, after = await self._backend.operations.services.update(
-            call.parts["id"], request, storing
-        )
+        before, after = await self._versions.update(call.parts["id"], request)
         view = self._backend.operations.memory
         risks = [risk.message for risk in service_risks(view, before, after)]
         notices = replication_notices(view, before.spec, after)

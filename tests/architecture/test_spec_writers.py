@@ -40,7 +40,10 @@ OTHERS = {
     "`SingleChanges.write` refuses the result for an app's service": (
         "apps/commands/single_changes.py:_updated",
     ),
-    "it is part of an Engine API update": ("apps/rollout/scaling.py:client_update",),
+    "it is part of an Engine API request": (
+        "apps/commands/version_recorder.py:create",
+        "apps/rollout/scaling.py:client_update",
+    ),
     "the spec is that of a node, a network, the cluster, a schedule, a step or a backup": (
         "api/live/drain_forecast.py:drain_forecast",
         "api/live/label_forecast.py:label_warnings",

@@ -18,7 +18,7 @@ from manager.apps.rollout.scaling import client_update
 from manager.apps.state.app_records import AppRecords
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
-from manager.control.services import Storing
+from manager.control.services import ServiceUpdate, Storing
 from manager.orchestration.orchestrator.spec_journal import entries_of, journaled
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -30,6 +30,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, app_of
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Create
+from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
@@ -55,7 +56,7 @@ def is_from_stack_file(spec: ServiceSpec) -> bool:
 
 
 class VersionRecorder:
-    """Groups requests into app versions, and adds their records to their transactions."""
+    """Carries out the requests, each with its records, and groups them into app versions."""
 
     def __init__(self, operations: Operations, clock: Clock) -> None:
         self._operations = operations
@@ -71,8 +72,31 @@ class VersionRecorder:
             elif batch is not None:  # `--prune` has removed services first
                 batch.is_of_stack, batch.ends_at = True, monotonic() + STACK_PAUSE_SECONDS
 
-    async def before_write(self, spec: ServiceSpec) -> Storing:
-        """Note that a service is about to be created or updated; return how to store it."""
+    async def create(self, spec: ServiceSpec, registry_auth: str = "") -> ServiceID:
+        return await self._operations.services.create(
+            spec, registry_auth, await self._begin(spec)
+        )
+
+    async def update(
+        self, name_or_id: str, request: ServiceUpdate
+    ) -> tuple[Service, ServiceSpec]:
+        """Return the old service and its new spec."""
+        storing = await self._begin(request.spec)
+        return await self._operations.services.update(name_or_id, request, storing)
+
+    async def remove(self, name_or_id: str) -> None:
+        """Remove a service. A full store accepts only a transaction that just deletes."""
+        await self._operations.barrier.wait()
+        spec, caller = find_service(self._memory, name_or_id).spec, current_caller()
+        if app := app_of(spec.labels):
+            await self._batch_for(app, spec.name, is_of_stack=False)
+        await self._operations.services.remove(name_or_id)
+        if app and self._memory.services_of_app(app):
+            records = AppRecords(self._operations, self._clock, app)
+            await records.write(lambda: self._noting(self._memory, app, caller))
+
+    async def _begin(self, spec: ServiceSpec) -> Storing:
+        """Add a write to its batch, and return what builds its transaction."""
         app, caller, is_of_stack = (
             app_of(spec.labels),
             current_caller(),
@@ -98,17 +122,6 @@ class VersionRecorder:
             return changes
 
         return storing
-
-    async def remove(self, name_or_id: str) -> None:
-        """Remove a service. A full store accepts only a transaction that just deletes."""
-        await self._operations.barrier.wait()
-        spec, caller = find_service(self._memory, name_or_id).spec, current_caller()
-        if app := app_of(spec.labels):
-            await self._batch_for(app, spec.name, is_of_stack=False)
-        await self._operations.services.remove(name_or_id)
-        if app and self._memory.services_of_app(app):
-            records = AppRecords(self._operations, self._clock, app)
-            await records.write(lambda: self._noting(self._memory, app, caller))
 
     def _noting(self, view: View, app: str, caller: Caller) -> Sequence[Change]:
         stored = stored_versions(view, app)

@@ -115,6 +115,8 @@ def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
             return "completed", trouble_of(tasks.crashed[0])
         return "completed" if tasks.completed else "running", "a one-off task"
     if schedule := job_schedule(service.spec):
+        if tasks.crashed and not tasks.completed:
+            return "failing", trouble_of(max(tasks.crashed, key=creation_order))
         is_paused = schedule != AT_UPDATES and awaits_take_over(view)
         return "scheduled", f"{schedule}, {UNTIL_TAKE_OVER}" if is_paused else schedule
     return _state_of_tasks(view, service, tasks)

@@ -7,10 +7,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from manager.orchestration.orchestrator.slots import creation_order, ended_by_itself
 from manager.orchestration.orchestrator.spec_outcomes import shown_outcome
 from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
-from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.apps.journal import Outcome, SpecEntry, Writer
 from shoal.model.apps.ledger import FAILED, AppLedger, Attempt
@@ -28,9 +26,10 @@ def guessed_entries(view: View, service: Service) -> tuple[SpecEntry, ...]:
     if working is not None and not is_same_spec(working, spec):
         entries.append(guess.earlier(working, Outcome.WORKED))
     if _was_rolled_back(service):
-        if (crashed := _last_crashed_spec(view, service)) and not is_same_spec(crashed, spec):
-            entries.append(guess.undone(crashed))
         present = replace(guess.earlier(spec, Outcome.TRYING), by=Writer.UNDO)
+        if (failed := _undone_spec(view, service)) is not None:
+            entries.append(undone := guess.undone(failed))
+            present = replace(present, after=undone.after, app_version=undone.app_version)
     else:
         previous = service.previous_spec
         if previous is not None and not any(is_same_spec(previous, s) for s in (spec, working)):
@@ -147,13 +146,13 @@ def _was_rolled_back(service: Service) -> bool:
     return status is not None and status.state in ROLLBACK_STATES and not service.previous_spec
 
 
-def _last_crashed_spec(view: View, service: Service) -> ServiceSpec | None:
-    """Return the spec of the newest earlier task that has ended by itself or is unhealthy."""
-    ended = (
-        task
-        for task in view.tasks_of_service(service.id)
-        if task.spec_version != service.spec_version
-        if ended_by_itself(task) or is_unhealthy(task)
+def _undone_spec(view: View, service: Service) -> ServiceSpec | None:
+    """Return the spec of the newest task that the rollback has left behind."""
+    tasks = view.tasks_of_service(service.id)
+    task = max(
+        (task for task in tasks if task.spec_version < service.spec_version),
+        key=lambda task: task.spec_version,
+        default=None,
     )
-    task = max(ended, key=creation_order, default=None)
-    return task.service_spec if task is not None else None
+    is_other = task is not None and not is_same_spec(task.service_spec, service.spec)
+    return task.service_spec if task is not None and is_other else None

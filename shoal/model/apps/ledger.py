@@ -27,13 +27,13 @@ class VersionFacts(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fal
         behind: the services that a failed release did not reach, while it reached others.
         stale: the services that lack a value that others have.
         unproven: the services whose release has not been seen to work.
-        awaited: those of them that an Engine API client has changed in this version.
-        confirmed: services that were behind, and that `docker stack deploy` has since written
-            unchanged, before another version was stored.
-        untried: the services that needed no task when they got their spec, nor since.
-        refuted: those that have failed with it since, and are not in `failed_values` yet.
-        is_restored: it is a rollback that has failed, but only in jobs, or in services that it
-            did not change.
+        awaited: those of them that an Engine API client has changed in this version, or that
+            have failed after its deploy. It is deployed once they work.
+        confirmed: services that are behind no longer. Only 0.4 writes it.
+        untried: the services that needed no task when they got their spec, until it works.
+        refuted: those that have failed outside a rollout, and are not in `failed_values` yet.
+        is_restored: it has failed only in cron jobs; or it is a rollback that has failed only
+            in jobs, or in services that it did not change.
         awaits_nodes: it has failed only because services that it did not change had no node.
     """
 
@@ -74,6 +74,7 @@ class AppLedger(KeyedObject, frozen=True, kw_only=True, gc=False):
         working: by service, a version that has its last spec that worked.
         unanswered: by service, a version whose spec ran but did not respond.
         rolled_back_at: when the last update began whose automatic rollback is accounted for.
+            Only 0.4 writes it.
         judged: the `uid` of the last rollout whose failures are in `failed_values`.
         authors: of values that are no longer stored, but may still run.
     """

@@ -9,13 +9,13 @@ from msgspec.structs import replace
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.rollout.scaling import client_update
 from manager.apps.specs.service_specs import with_replicas
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
 from manager.control.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
+from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.changes import Delete, Group, Update
@@ -53,13 +53,10 @@ def behind(app):
 
 
 async def docker_update(app, name, rollback="", seconds=60, **fields):
-    await VersionRecorder(app.operations, app.clock).before_write(
-        app.cluster.service(name).spec
-    )
     service = app.cluster.service(name)
     spec = with_container(service.spec, **fields)
     request = ServiceUpdate(spec=spec, version=service.version, rollback=rollback)
-    await app.operations.services.update(service.id, request, client_update)
+    await VersionRecorder(app.operations, app.clock).update(service.id, request)
     await asyncio.sleep(seconds)
 
 
@@ -71,7 +68,13 @@ async def forget_ledger(app):
         for version in memory.all_keyed(AppVersion, APP)
         if version.source == ENGINE_API
     ]
-    group = Group((Delete(memory.keyed(AppLedger, APP)), *updates))
+    group = Group(
+        (
+            Delete(memory.keyed(AppLedger, APP)),
+            *updates,
+            *map(Delete, memory.all_keyed(SpecJournal)),
+        )
+    )
     await app.operations.writer.write(lambda: (group, None))
 
 
@@ -154,9 +157,8 @@ async def test_half_failed_deploy_stays_partial_and_is_no_rollback_target(app):
     await deploy(app, "web:2", "crash")
     await lifecycle(app, Start, restarts=True)
     await app.set(DB="two")
-    await docker_update(app, "web", user="nobody")
 
-    assert list(app.cluster.versions().values()) == ["deployed", "failed", "partial", "partial"]
+    assert list(app.cluster.versions().values()) == ["deployed", "failed", "partial"]
     assert behind(app) == ("worker",)
     await deploy(app, "web:3")
     await app.rollback()
@@ -265,7 +267,7 @@ async def test_later_crash_of_the_restored_spec_does_not_hide_a_failed_release(a
     await deploy(app, "crash")
     service = app.cluster.service("web")
     request = ServiceUpdate(spec=with_replicas(service.spec, 1), version=service.version)
-    await app.operations.services.update(service.id, request, client_update)
+    await VersionRecorder(app.operations, app.clock).update(service.id, request)
     await asyncio.sleep(60)
     (restored,) = map(app.cluster.memory.task, app.cluster.running("web"))
     await app.cluster.report(restored, TaskStatus(state=TaskState.FAILED, err="killed"))

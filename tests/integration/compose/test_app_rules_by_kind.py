@@ -7,13 +7,12 @@ import pytest
 from manager.apps.commands.start import Start
 from manager.apps.commands.stop import Stop
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.rollout.scaling import client_update
 from manager.control.services import ServiceUpdate
 from shoal.model.errors import ResourceExhausted
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.spec.task import ContainerSpec, TaskSpec
-from shoal.model.stack_labels import APP_LABEL
+from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 from tests.integration.compose.settings_app import with_app
 from tests.integration.compose.test_app_rules import (
     behind,
@@ -75,8 +74,7 @@ def test_rollback_finds_the_releases_that_worked(kind):
 async def remove_services(app, *names):
     recorder = VersionRecorder(app.operations, app.clock)
     for name in names:
-        await recorder.before_removal(f"shop_{name}")
-        await app.operations.services.remove(f"shop_{name}")
+        await recorder.remove(f"shop_{name}")
     await asyncio.sleep(10)
 
 
@@ -149,22 +147,20 @@ def test_adopted_docker_update_is_a_rollback_target_only_if_it_worked(hotfix, re
 
 async def stack_deploy(app, action, **images):
     """Send the requests of `docker stack deploy`, with this `failure_action`."""
-    recorder, services = VersionRecorder(app.operations, app.clock), app.operations.services
-    recorder.listed([f"{APP_LABEL}=shop"])
+    recorder = VersionRecorder(app.operations, app.clock)
+    recorder.listed_networks([f"{APP_LABEL}=shop"])
     for name, image in images.items():
         spec = ServiceSpec(
             name=f"shop_{name}",
-            labels={APP_LABEL: "shop"},
+            labels={APP_LABEL: "shop", IMAGE_LABEL: image},
             task_template=TaskSpec(container_spec=ContainerSpec(image=image)),
             update_config=UpdateConfig(failure_action=action),
         )
-        await recorder.before_write(spec)
         if (present := app.cluster.memory.service_named(spec.name)) is None:
-            await services.create(spec)
+            await recorder.create(spec)
         else:
             request = ServiceUpdate(spec=spec, version=present.version)
-            before, after = await services.update(present.id, request, client_update)
-            await recorder.after_update(before.spec, after)
+            await recorder.update(present.id, request)
     await asyncio.sleep(30)
 
 

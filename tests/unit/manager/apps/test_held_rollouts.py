@@ -16,7 +16,6 @@ from shoal.cli.apps.canary_decision import aborted
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
-from shoal.model.changes import Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict
 from shoal.model.objects import TaskStatus
@@ -69,12 +68,10 @@ async def test_hold_outlasts_engine_api_changes_of_another_service(cluster: Cana
     await shop.deploy(project(web=web("old"), worker="old"))
     await shop.deploy(project(web=web("new"), worker="old"), canary=CanaryOptions(share=10))
     recorder = VersionRecorder(manager.operations, manager.clock)
-    for count in range(KEPT_VERSIONS + 2):
+    for count in range(KEPT_VERSIONS + 3):
         worker = shop.service("worker")
-        await recorder.before_write(worker.spec)
         spec = replace(worker.spec, labels={**worker.spec.labels, "count": str(count)})
-        await manager.write(Update(replace(worker, spec=spec)))
-    await recorder.before_write(spec)
+        await recorder.update(worker.id, ServiceUpdate(spec=spec, version=worker.version))
 
     deployer = Deployer(manager.operations, manager.clock, shop.answer)
     intent = ChangeValues(

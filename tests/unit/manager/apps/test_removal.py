@@ -81,8 +81,7 @@ async def test_history_of_removed_docker_stacks_is_limited(shop: AppCluster) -> 
     for number in range(KEPT_STACKS + 2):
         spec = make_spec(name=f"ci{number}_web", replicas=0, labels={APP_LABEL: f"ci{number}"})
         await operations.services.create(spec)
-        await recorder.before_removal(spec.name)
-        await operations.services.remove(spec.name)
+        await recorder.remove(spec.name)
         await asyncio.sleep(1)
     stacks = {f"ci{number}" for number in range(2, KEPT_STACKS + 2)}
     assert {version.app for version in shop.memory.all_keyed(AppVersion)} == {"shop", *stacks}

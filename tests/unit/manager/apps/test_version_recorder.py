@@ -4,16 +4,16 @@ import json
 from pathlib import Path
 from urllib.parse import quote
 
-from shoal.model.stack_labels import APP_LABEL
+from shoal.model.stack_labels import APP_LABEL, IMAGE_LABEL
 from tests.unit.manager.api.manager_api import Client, manager_api
 
-LIST = "/services?filters=" + quote(json.dumps({"label": {f"{APP_LABEL}=shop": True}}))
+OF_STACK = "?filters=" + quote(json.dumps({"label": {f"{APP_LABEL}=shop": True}}))
 
 
 async def write(client: Client, name: str, image: str, padding: int = 0) -> None:
     spec = {
         "Name": f"shop_{name}",
-        "Labels": {APP_LABEL: "shop", "padding": "x" * padding},
+        "Labels": {APP_LABEL: "shop", IMAGE_LABEL: image, "padding": "x" * padding},
         "TaskTemplate": {"ContainerSpec": {"Image": image}},
     }
     status, found = await client.ask("GET", f"/services/shop_{name}")
@@ -25,11 +25,12 @@ async def write(client: Client, name: str, image: str, padding: int = 0) -> None
 
 async def stack_deploy(client: Client, **images: str) -> None:
     """Send the requests of `docker stack deploy --prune`."""
-    for service in await client.get(LIST):
+    for service in await client.get(f"/services{OF_STACK}"):
         if service["Spec"]["Name"].removeprefix("shop_") not in images:
             await client.ask("DELETE", f"/services/{service['ID']}")
-    await client.get(LIST)
+    await client.get(f"/networks{OF_STACK}")
     for name, image in images.items():
+        await client.get(f"/services{OF_STACK}")  # as `docker stack services` beside it
         await write(client, name, image)
 
 
@@ -57,7 +58,6 @@ async def test_back_to_back_stack_deploys_become_separate_versions(tmp_path: Pat
 
 async def test_stack_too_large_for_a_version_can_still_be_updated(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (_, client):
-        await client.get(LIST)
         for name, image in (("a", "a"), ("b", "b"), ("a", "a:2")):
             await write(client, name, image, padding=600_000)
         (version,) = await client.get("/shoal/v1/apps/shop/history")

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 
 from manager.apps.commands.fixes import Fixes
+from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.rollout.resuming import resumed_steps
-from manager.apps.rollout.scaling import client_update
 from manager.apps.specs.service_specs import with_force_update
 from manager.control.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
@@ -37,7 +37,9 @@ async def docker(shop, spec=None, rollback=""):
     request = ServiceUpdate(
         spec=spec or service.spec, version=service.version, rollback=rollback
     )
-    await shop.manager.operations.services.update(service.id, request, client_update)
+    await VersionRecorder(shop.manager.operations, shop.manager.clock).update(
+        service.id, request
+    )
 
 
 async def restart(shop):
