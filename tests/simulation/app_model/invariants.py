@@ -42,9 +42,12 @@ def only_commands_and_automatic_rollbacks_change_specs(seen: Witness, write: Wri
 
 
 def what_failed_returns_only_on_request(seen: Witness, write: Write) -> Broken:
+    """An automatic rollback of a service that has never worked has no better choice."""
     proven = seen.proven.get(write.service, set())
+    if write.service not in seen.has_worked:
+        proven = seen.had.get(write.service, set())
     named = {text for command in seen.open for text in command.names}
-    if proven and (unasked := (write.brought & seen.failed) - named - proven):
+    if unasked := (write.brought & seen.failed) - named - proven:
         yield f"{unasked} has failed"
 
 

@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from manager.view import is_stopped
 from shoal.model.changes import Event
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
@@ -107,6 +108,9 @@ class Witness:
         fresh: the commands since the last rest, `writes` its writes, and `started` the
             services that got a task since.
         had: by service, its earlier images and values; `proven` has those that worked.
+        untried: the images and values that a service had while it needed no task.
+        proven_before: what had worked, or was untried, when the last command began.
+        has_worked: the services that have worked since they were last created.
         failed: the images that have crashed, and the values that failed and were not set again.
         edited: the images and values of manual edits that nothing has replaced.
         worked: the releases that worked, oldest first. None stands for commands that overlapped
@@ -125,6 +129,8 @@ class Witness:
         self.had: dict[str, set[str]] = {}
         self.proven: dict[str, set[str]] = {}
         self.proven_before: dict[str, set[str]] = {}
+        self.untried: set[str] = set()
+        self.has_worked: set[str] = set()
         self.failed: set[str] = set()
         self.edited: set[str] = set()
         self.ever_edited: set[str] = set()
@@ -171,7 +177,13 @@ class Witness:
         self.open.append(command)
         self.fresh.append(command)
         self.failed -= command.names & self._crashed_values
-        self.proven_before = {service: set(texts) for service, texts in self.proven.items()}
+        for key, service in self._cluster.services().items():
+            if key == "report" or is_stopped(self._cluster.memory, service):
+                self.untried.update(
+                    Write(key, None, self._cluster.described(service.spec)).brought
+                )
+        untried = self.untried - self.failed
+        self.proven_before = {key: self.proven.get(key, set()) | untried for key in self.had}
         if command.name in ("docker_update", "docker_env", "edit"):
             self.edited |= command.names
         if command.name in ("docker_update", "docker_env", "edit", "docker_rollback"):
@@ -186,9 +198,6 @@ class Witness:
         self.failed |= now.failed_settings
         if is_clear and command.name in ("env_set", "secret_set") and self.rest.is_well:
             self.failed |= command.names & self._crashed_values
-        for service, spec in now.specs.items():
-            if service in now.stopped | now.asleep or service in JOBS:
-                self.proven.setdefault(service, set()).update(set(spec.task) - self.failed)
         if self.fresh:
             self.previous = command
         self.held_writes = self.held_writes + self.writes if now.is_held else []
@@ -256,6 +265,8 @@ class Witness:
             self.writes.append(write)
             self.on_write(write)
             self.had.setdefault(key, set()).update(write.brought)
+            if after is None:
+                self.has_worked.discard(key)
             if write.before and not (write.after and write.after.has(CRASH, key)):
                 self.edited -= Write(key, write.after, write.before).brought
 
@@ -282,6 +293,7 @@ class Witness:
         is_up = found and found.status.state in (TaskState.RUNNING, TaskState.COMPLETE)
         if is_up and not spec.has(SILENT, service):
             self.proven.setdefault(service, set()).update(spec.task)
+            self.has_worked.add(service)
 
 
 def images_of(entry: Mapping) -> dict[str, str]:
