@@ -41,6 +41,7 @@ from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, Versi
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
@@ -160,6 +161,7 @@ KINDS = (
     Kind(AppImageVolumes, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppDomains, Owner.APP, Lifetime.OWNER),
     Kind(AppSettings, Owner.APP, Lifetime.DATA),
+    Kind(WithheldSettings, Owner.APP, Lifetime.DATA),
     Kind(SettingsHold, Owner.APP, Lifetime.DATA),
     Kind(AppBinds, Owner.APP, Lifetime.BIND_VOLUMES),
     Kind(AppPlacement, Owner.APP, Lifetime.CUSTOM),

@@ -39,6 +39,7 @@ from shoal.model.apps.port_addresses import PortAddresses
 from shoal.model.apps.records import AppEdits, AppOrigin, ExternalVolumes, VersionNote
 from shoal.model.apps.settings import AppSettings, SettingsHold, VersionSources
 from shoal.model.apps.versions import AppVersion, VersionState
+from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import LastBackup
 from shoal.model.backup_passphrases import FormerSchedule
@@ -103,7 +104,7 @@ _NOT_LOGGED = (
     *(DeployerImages, OneOff, ServiceStop, ServiceScale),
     *(AppBinds, AddressPlan, AppEdits, AppOrigin),
     *(RebalancedServices, AppImageVolumes, AppRollout, AppLedger, RolloutCheck),
-    *(ExternalVolumes, SettingsHold, AppSettings, VersionSources),
+    *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
     *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule, LeaderLosses),

@@ -23,6 +23,7 @@ from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.records import AppEdits, VersionNote
+from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.autoscaling.settings import most_replicas
 from shoal.model.backup import LastBackup
 from shoal.model.changes import Change, Create, Delete, Group
@@ -63,7 +64,7 @@ _KINDS: dict[type[StoredObject], str] = {
 }
 _ALWAYS_ALLOWED = (
     *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck),
-    *(SpecJournal, AppEdits, VersionNote),
+    *(SpecJournal, AppEdits, VersionNote, WithheldSettings),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""
 

@@ -22,6 +22,7 @@ from manager.store.group_commit import GroupCommit
 from manager.store.kv import KV, NoSpace, OutcomeUnknown
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
+from manager.view import View
 from shoal.common.aio.pacing import LARGE_BYTES
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.callers import caller_is_limited
@@ -83,6 +84,10 @@ class StoreWriter:
         """
         self.privileges: Callable[[ServiceSpec], Awaitable[list[str]]] = _privileges_in_spec
         """Returns the host privileges that a service spec needs; set together with `admit`."""
+        self.known_privileges: Callable[[View, ServiceSpec], list[str]] = lambda _, spec: list(
+            of_service(spec)
+        )
+        """The same in a given view, by the nodes' last reports: it neither waits nor fails."""
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))

@@ -32,6 +32,7 @@ from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
 from shoal.model.access.records import DeployerSidecar
 from shoal.model.apps.project_binds import bind_path, is_uploaded, seed_images
+from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
 from shoal.model.errors import PermissionDenied
@@ -227,6 +228,10 @@ class StoreLimits:
                 new -= used
         for secret in [secret for secret in self._view.secrets() if secret.id in new]:
             await self._check_payload(secret)
+            withheld = self._view.keyed(WithheldSettings, owner_of(secret))
+            if withheld is not None and secret.name in withheld.secrets:
+                subject = f"service {after.spec.name} asks for"
+                refuse(subject, [f"the secret {secret.name} of a former privileged service"])
 
     async def privileges(self, spec: ServiceSpec, view: View | None = None) -> list[str]:
         """Return a service's host privileges, now or in another `view`."""
@@ -239,14 +244,27 @@ class StoreLimits:
                 return [f"a namespace with service {other.name}, which has {found[0]}"]
         return []
 
+    def known_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
+        """Return the privileges of a service and its linked ones, without asking the nodes."""
+        return [
+            privilege
+            for one in (spec, *linked_specs(view, spec))
+            for privilege in self._in_spec(one) or self._hosts.known_host_volumes(_volumes(one))
+        ]
+
     async def _own_privileges(self, spec: ServiceSpec) -> list[str]:
-        container = spec.task_template.container_spec or ContainerSpec()
+        return self._in_spec(spec) or await self._hosts.host_volumes(_volumes(spec))
+
+    def _in_spec(self, spec: ServiceSpec) -> list[str]:
         ports = [port.published_port for port in (*endpoint_of(spec).ports, *host_ports(spec))]
-        volumes = [mount.source for mount in container.mounts if mount.type == "volume"]
         found = [*privileges.of_service(spec), *self._hosts.reserved_ports(ports)]
         networks = (*spec.task_template.networks, *spec.networks)
-        found += self._hosts.cluster_host_networks({network.target for network in networks})
-        return found or await self._hosts.host_volumes(volumes)
+        return found + self._hosts.cluster_host_networks({one.target for one in networks})
+
+
+def _volumes(spec: ServiceSpec) -> list[str]:
+    mounts = (spec.task_template.container_spec or ContainerSpec()).mounts
+    return [mount.source for mount in mounts if mount.type == "volume" and mount.source]
 
 
 def _container(service: Service | None) -> ContainerSpec:

@@ -65,14 +65,18 @@ class HostResources:
         """List the named volumes that bind a host path or device on any node."""
         if not (wanted := list(filter(None, names))):
             return []
-        found = _matching(known_host_mounts(self._memory), wanted)
-        if not found:  # reports are up to a heartbeat old, and earlier versions send none
-            self._check_absent_nodes(wanted)
-            lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
-            volumes = (volume for answer in lists for volume in answer.volumes or ())
-            mounts = (v.name for v in volumes if is_host_volume(v.driver, v.options or {}))
-            found = _matching(mounts, wanted)
-        return [f"the volume {name}, which is a host mount" for name in found]
+        if found := self.known_host_volumes(wanted):
+            return found
+        # Reports are up to a heartbeat old, and earlier versions send none.
+        self._check_absent_nodes(wanted)
+        lists = await self._ask_hosts("volumes", _VolumeList, "are host mounts")
+        volumes = (volume for answer in lists for volume in answer.volumes or ())
+        mounts = (v.name for v in volumes if is_host_volume(v.driver, v.options or {}))
+        return _described(mounts, wanted)
+
+    def known_host_volumes(self, names: Collection[str]) -> list[str]:
+        """Like `host_volumes`, but without asking the nodes."""
+        return _described(known_host_mounts(self._memory), names) if names else []
 
     async def volume_apps(self) -> list[tuple[str, str]]:
         """Return the name and the app of each volume on the ready nodes."""
@@ -145,6 +149,11 @@ class HostResources:
                 f"node {node.hostname} did not report which of its {objects} {concern},"
                 " which deployers may not use: try again"
             ) from error
+
+
+def _described(host_mounts: Iterable[str], wanted: Collection[str]) -> list[str]:
+    names = _matching(host_mounts, wanted)
+    return [f"the volume {name}, which is a host mount" for name in names]
 
 
 def _matching(host_mounts: Iterable[str], wanted: Collection[str]) -> list[str]:

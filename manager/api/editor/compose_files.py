@@ -22,7 +22,7 @@ from manager.apps.commands.editor_settings import editor_settings, value_masks
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.compose.app_spec import AppSpec
 from manager.apps.files.value_masks import ValueMasks
-from manager.apps.files.withheld import withheld_variables
+from manager.apps.files.withheld import withheld_from_caller, withheld_variables
 from manager.apps.intents.kinds import Edit, Rollback
 from manager.apps.plan.preview import difference, ingress_notices, preview
 from manager.apps.records.source_history import app_files
@@ -185,8 +185,10 @@ class SourceHandlers:
     async def preview_version(self, call: Call) -> web.StreamResponse:
         (service,) = await self._services(call)
         spec = _visible(kept_spec(self._view, service, call.parts["number"]))
+        today = await self._copy()
+        withheld = await withheld_variables(self._operations, today, app_of(spec.labels))
         spec, notices = await asyncio.to_thread(
-            restored_spec, await self._copy(), self._sealer, spec
+            restored_spec, today, self._sealer, spec, withheld
         )
         shown = await self._preview_spec(service, spec)
         return call.json(replace(shown, notices=(*notices, *shown.notices)))
@@ -263,12 +265,11 @@ class SourceHandlers:
         if not app:
             return EditorSettings()
         found = await asyncio.to_thread(editor_settings, copy, self._sealer, app, kept)
-        withheld = (await withheld_variables(self._operations, app)).values
-        stored = {n: value for n, value in found.variables.stored.items() if n not in withheld}
-        values = {**found.applied.values, **dict.fromkeys(withheld)}
+        withheld = await withheld_from_caller(self._operations, app)
+        values = {**found.applied.values, **dict.fromkeys(withheld.names)}
         return replace(
             found,
-            variables=replace(found.variables, stored=stored),
+            variables=withheld.covering(found.variables),
             applied=replace(found.applied, values=values),
         )
 

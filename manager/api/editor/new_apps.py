@@ -14,6 +14,7 @@ from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.new_app import deploy_request
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.files.pasted_project import PastedProject, read_pasted
+from manager.apps.files.withheld import withheld_from_caller
 from manager.apps.intents.kinds import Deploy
 from manager.apps.plan.preview import ingress_notices
 from manager.apps.records.settings import read_settings
@@ -85,9 +86,8 @@ class NewAppHandlers:
         await self._operations.barrier.wait()
         self._check_unused(app)
         settings = read_settings(self._view, self._operations.sealer, app)
-        return await asyncio.to_thread(
-            read_pasted, app, request, settings.values, settings.secret_names
-        )
+        values = (await withheld_from_caller(self._operations, app)).hidden(settings.values)
+        return await asyncio.to_thread(read_pasted, app, request, values, settings.secret_names)
 
     async def _intent(self, app: str, project: PastedProject, request: NewApp) -> Deploy:
         deploy = await asyncio.to_thread(deploy_request, app, project, request)

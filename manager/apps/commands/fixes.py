@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.single_changes import Decide, SingleChanges
+from manager.apps.files.withheld import withheld_variables
 from manager.apps.intents.fix import check_deploy_goes_on, fix_intent
 from manager.apps.intents.kinds import Fix
 from manager.apps.plan.steps import Action, ServiceStep
@@ -140,9 +141,9 @@ class Fixes:
             await asyncio.to_thread(tables_of, self._view.objects()),
             self._operations.sealer,
         )
-        specs = []
+        specs, withheld = [], await withheld_variables(self._operations, copy, self._app)
         for old in earlier:
-            spec, _ = await asyncio.to_thread(restored_spec, copy, sealer, old)
+            spec, _ = await asyncio.to_thread(restored_spec, copy, sealer, old, withheld)
             specs.append(resolved(copy, spec, None))
         fix = replace(self._intent(specs), is_rollback=True)
         if all(one.action == "keep" for one in (await self._deployer.dry_run(fix)).changes):

@@ -9,7 +9,7 @@ from manager.apps.files.flat_projects import check_keeps_stored_values
 from manager.apps.files.pasted_project import is_pasted
 from manager.apps.files.stored_project import with_literal_values
 from manager.apps.files.uses import UseFinder
-from manager.apps.files.withheld import check_no_stand_ins, withheld_variables
+from manager.apps.files.withheld import check_no_stand_ins, withheld_from_caller
 from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import DeployedProject, ServiceSource
 from manager.apps.records.settings import read_settings
@@ -34,11 +34,12 @@ async def with_stored_values(
         request = replace(request, variables=replace(request.variables, is_complete=True))
     if not request.variables.stored:
         return request
-    withheld = await withheld_variables(operations, app)
+    withheld = await withheld_from_caller(operations, app)
+    values = read_settings(operations.memory, operations.sealer, app).values
 
     def complete() -> DeployRequest:
         document = with_literal_values(request.document, _source(request))
-        whole = withheld.restored(app, replace(request, document=document))
+        whole = withheld.restored(app, replace(request, document=document), values)
         check_no_stand_ins(whole)
         return whole
 

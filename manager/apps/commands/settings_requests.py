@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppSpec
-from manager.apps.files.withheld import withheld_variables
+from manager.apps.files.withheld import withheld_from_caller
 from manager.apps.intents.kinds import ChangeValues, StoreChange
 from manager.apps.intents.settings import SettingsChanges, imported_variables
 from manager.apps.records.settings import VARIABLE, SettingKey, read_settings
@@ -22,9 +22,14 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps, caller_is_limited, current_caller
 from shoal.model.access.privileges import refuse
 from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
-from shoal.model.apps.settings import check_app_name, label_notice, withheld_value
+from shoal.model.apps.settings import (
+    check_app_name,
+    label_notice,
+    withheld_error,
+    withheld_value,
+)
 from shoal.model.apps.versions import short_name
-from shoal.model.errors import Conflict
+from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.formats.wording import first_names
 from shoal.model.git.reviews import SCOPE_SUFFIX
 
@@ -80,10 +85,10 @@ class SettingsRequests:
         found = await asyncio.to_thread((await self.listing()).all, with_values=with_values)
         if not with_values:
             return found
-        withheld = (await withheld_variables(self._operations, self._app)).values
+        withheld = (await withheld_from_caller(self._operations, self._app)).names
         variables = (
             replace(setting, value=withheld_value(setting.name))
-            if setting.name in withheld
+            if setting.name in withheld and setting.value
             else setting
             for setting in found.variables
         )
@@ -100,15 +105,24 @@ class SettingsRequests:
     async def of_variables(self, request: VariablesChange) -> CheckedChange:
         await self._operations.barrier.wait()
         stored = read_settings(self._view, self._operations.sealer, self._app).values
-        for name in (await withheld_variables(self._operations, self._app)).values:
-            stored.pop(name, None)
+        withheld = (await withheld_from_caller(self._operations, self._app)).names
+        stored = {name: value for name, value in stored.items() if name not in withheld}
         imported, skipped = await asyncio.to_thread(imported_variables, request, stored)
         request = replace(request, set={**imported, **request.set})
+        for name in (
+            name for name, text in request.set.items() if text == withheld_value(name)
+        ):
+            raise InvalidArgument(
+                f"the value for {name} is the stand-in that deployers see: leave {name} out, or"
+                " give its real value"
+            )
         change = partial(self._changes.of_variables, request)
         listing = await self.listing(change)
         names = (*request.set, *request.unset)
         reaches = await asyncio.to_thread(lambda: {n: listing.of_variable(n) for n in names})
         await self._check_role("variable", reaches, request.services)
+        if refused := withheld.intersection(names):
+            raise withheld_error(min(refused))
         if caller_is_limited() and not caller_apps():  # such a deployer changes no secret
             values = listing.settings.values
             for name in (name for name in names if values.get(name) != stored.get(name)):

@@ -40,6 +40,7 @@ class Uses(Struct, frozen=True, kw_only=True):
         other: those in any other key, and in the networks and configs that it uses.
         secrets: the keys of its secrets, each with the variable that is its content, if any.
         in_secrets: by the key of a secret, all those that its content is built from.
+        choosing_secrets: those that decide which Swarm secrets it gets.
         in_labels: those in its labels, and in those of the objects that it uses.
         concealed: those that it names only in secrets and in the options of volume drivers.
         deploy_keys: the keys of its section `deploy`, with or without variables.
@@ -50,6 +51,7 @@ class Uses(Struct, frozen=True, kw_only=True):
     other: Names = frozenset()
     secrets: Mapping[str, str] = field(default_factory=dict)
     in_secrets: Mapping[str, Names] = field(default_factory=dict)
+    choosing_secrets: Names = frozenset()
     in_labels: Names = frozenset()
     concealed: Names = frozenset()
     deploy_keys: Names = frozenset()
@@ -71,6 +73,9 @@ class UseFinder:
         if (found := self._of_project(source)) is None:
             return Uses(at_deploy=frozenset(source.project.variables.stored))
         return found.get(short_name(spec), Uses())
+
+    def can_read(self, source: ServiceSource) -> bool:
+        return self._of_project(source) is not None
 
     def in_project(self, source: ServiceSource) -> tuple[Names, Names]:
         """Return the variables and the secrets that any service of the project names."""
@@ -151,12 +156,14 @@ class _Tracer(SettingsReader):
         secrets = dict.fromkeys(_sources(service, "secrets"), "")
         in_secrets: dict[str, Names] = {}
         in_labels, concealed = set(trace.get("labels", ())), set[str]()
-        shown = at_deploy | self.included
+        shown, choosing = at_deploy | self.included, set(trace.get("secrets", ()))
         for section, name, resource in _resources(document, service):
             for place, names in resource.get(_TRACE, {}).items():
                 (concealed if (section, place) in _CONCEALED else shown).update(names)
                 if place == "labels":
                     in_labels.update(names)
+                if section == "secrets" and place in ("name", "external"):
+                    choosing.update(names)
                 if section == "secrets" and (section, place) in _CONCEALED:
                     in_secrets[name] = in_secrets.get(name, frozenset()).union(names)
                 if section == "secrets" and place == _ENVIRONMENT and name in secrets:
@@ -172,6 +179,7 @@ class _Tracer(SettingsReader):
             other=frozenset(other),
             secrets=secrets,
             in_secrets=in_secrets,
+            choosing_secrets=frozenset(choosing),
             in_labels=frozenset(in_labels),
             concealed=frozenset(concealed.difference(shown, other, *environment.values())),
             deploy_keys=frozenset(service.get("deploy") or ()),
@@ -245,6 +253,7 @@ def _with_inputs(uses: Uses, project: DeployedProject) -> Uses:
         at_deploy=closed(uses.at_deploy) | (closed(contents) - contents),
         other=closed(uses.other),
         in_secrets={key: closed(names) for key, names in uses.in_secrets.items()},
+        choosing_secrets=closed(uses.choosing_secrets),
         in_labels=closed(uses.in_labels),
         concealed=closed(uses.concealed) - closed(uses.names - uses.concealed),
     )

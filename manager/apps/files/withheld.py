@@ -1,82 +1,105 @@
-"""The stored variables that deployers may not read, because of what they fill.
+"""Keeps the variables that `withholding` names from deployers.
 
 A deployer's client gets a stand-in for each, and the manager puts the value back where it was.
 """
 
-import asyncio
 import copy
-from collections.abc import Iterable, Mapping
-from typing import Any
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from manager.apps.files.uses import UseFinder
-from manager.apps.records.history_store import read_history
-from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import present, read_settings
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.specs.spec_entries import container_of, entry_for, environment_of
+from manager.apps.files.withholding import Withholding
+from manager.apps.specs.spec_entries import secret_ids
 from manager.control.operations import Operations
+from manager.store.tables import Tables
 from shoal.common.compose.without_folder import definitions
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.settings import (
+    AppSettings,
+    ProjectVariables,
     check_not_withheld,
     secret_name,
-    withheld_error,
     withheld_value,
 )
+from shoal.model.changes import Change
+from shoal.model.compose.interpolation import referenced_names
 from shoal.model.compose.long_form import RESOURCE_KINDS
+from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.local_volumes import volume_mounts
 
 
 class Withheld(Struct, frozen=True):
-    """The values that the caller may not read, and the privileged services by name."""
+    """The names of the withheld variables, and the running privileged services by name."""
 
-    values: Mapping[str, str] = {}
+    names: frozenset[str] = frozenset()
     services: Mapping[str, ServiceSpec] = {}
 
-    def restored(self, app: str, request: DeployRequest) -> DeployRequest:
-        """Replace the stand-ins in driver options and in the secrets of privileged services.
+    def hidden(self, values: Mapping[str, str]) -> dict[str, str]:
+        """Return the values with stand-ins. An empty one stays, for `${NAME:-default}`."""
+        return {n: withheld_value(n) if n in self.names and v else v for n, v in values.items()}
+
+    def covering(self, variables: ProjectVariables) -> ProjectVariables:
+        """Put stand-ins over a deploy's withheld values, and over those built from them."""
+        names = set(self.names)
+        for name, template in variables.derived.items():
+            if referenced_names(template) & names:
+                names.add(name)
+        stored = {**variables.stored, **{name: withheld_value(name) for name in sorted(names)}}
+        return replace(variables, stored=stored)
+
+    def restored(
+        self, app: str, request: DeployRequest, stored: Mapping[str, str]
+    ) -> DeployRequest:
+        """Replace the stand-ins in the secrets and driver options of privileged services.
 
         The write checks let a deployer change neither, nor give them to another service.
         """
-        if not self.values:
+        if not (values := {name: stored[name] for name in self.names & stored.keys()}):
             return request
-        document = copy.deepcopy(dict(request.document))
-        containers = map(container_of, self.services.values())
-        names = [one.secret_name for container in containers for one in container.secrets]
+
+        def filled(text: str) -> str:
+            for name, value in values.items():
+                text = text.replace(withheld_value(name), value)
+            return text
+
+        document, specs = copy.deepcopy(dict(request.document)), self.services.values()
+        secrets = [name for spec in specs for name in secret_ids(spec)]
         for key, secret in definitions(document, "secrets").items():
-            if (secret.get("name") or secret_name(app, key)) in names:
-                self._restore(secret, ("content",))
+            is_theirs = (secret.get("name") or secret_name(app, key)) in secrets
+            if is_theirs and isinstance(secret.get("content"), str):
+                secret["content"] = filled(secret["content"])
+        running = {
+            option
+            for spec in specs
+            for mount in volume_mounts(spec)
+            if mount.volume_options and mount.volume_options.driver_config
+            for option in mount.volume_options.driver_config.options.items()
+        }
         for volume in definitions(document, "volumes").values():
             if isinstance(options := volume.get("driver_opts"), dict):
-                self._restore(options, options)
-        stored = {n: self.values.get(n, value) for n, value in request.variables.stored.items()}
+                texts = {
+                    k: filled(text) for k, text in options.items() if isinstance(text, str)
+                }
+                options.update(texts.items() & running)
+        used = {n: values.get(n, value) for n, value in request.variables.stored.items()}
         return replace(
-            request, document=document, variables=replace(request.variables, stored=stored)
+            request, document=document, variables=replace(request.variables, stored=used)
         )
 
-    def _restore(self, holder: dict[str, Any], keys: Iterable[str]) -> None:
-        for key in keys:
-            for name, value in self.values.items() if isinstance(holder.get(key), str) else ():
-                holder[key] = holder[key].replace(withheld_value(name), value)
 
-    def check_unused(
-        self, specs: Iterable[ServiceSpec], sources: Mapping[str, ServiceSource]
-    ) -> None:
-        """Refuse to give a value to another service. Reads files, so use a thread."""
-        finder = UseFinder()
-        for spec in specs if self.values else ():
-            source = sources.get(spec.name, ServiceSource())
-            if spec.name in self.services or source.project.written is None:
-                continue
-            names, entries = finder.of(source, spec).names, environment_of(spec)
-            for name, value in self.values.items():
-                if name in names or entries.get(name) == entry_for(name, value):
-                    raise withheld_error(name)
+NONE_WITHHELD = Withheld()
+
+
+def stand_ins(
+    names: Iterable[str], spec: ServiceSpec, payloads: Iterable[PayloadSpec]
+) -> set[str]:
+    """Return the variables whose stand-ins a service, its secrets or its configs have."""
+    text = b"\n".join((msgspec.json.encode(spec), *(payload.data for payload in payloads)))
+    return {name for name in names if withheld_value(name).encode() in text}
 
 
 def check_no_stand_ins(request: DeployRequest) -> None:
@@ -86,28 +109,24 @@ def check_no_stand_ins(request: DeployRequest) -> None:
         check_not_withheld(msgspec.json.encode(used).decode(), names)
 
 
-async def withheld_variables(operations: Operations, app: str) -> Withheld:
-    """Return what only fills secrets and driver options of the app's privileged services."""
-    view, sealer = operations.memory, operations.sealer
-    entries = present(read_settings(view, sealer, app).variables) if caller_is_limited() else {}
-    specs = [service.spec for service in view.services_of_app(app)] if entries else []
-    privileged = {spec.name: spec for spec in specs if await operations.writer.privileges(spec)}
-    if not privileged:
+async def withheld_variables(
+    operations: Operations, view: Tables, app: str, changes: Sequence[Change] = ()
+) -> Withheld:
+    """Return what deployers may not read, after these changes of the app's settings."""
+    if not (changes or view.keyed(AppSettings, app)):
         return Withheld()
-    sources = SourceHistory(view, sealer, read_history(view, app)).running()
+    writer, privileged = operations.writer, {}
+    for spec in [service.spec for service in view.services_of_app(app)]:
+        # An admin's command must not depend on the answers of all nodes.
+        if writer.known_privileges(view, spec) or (
+            caller_is_limited() and await writer.privileges(spec)
+        ):
+            privileged[spec.name] = spec
+    names = await Withholding(operations, view, app, privileged).names(changes)
+    return Withheld(names.variables, privileged)
 
-    def find() -> Withheld:
-        finder, concealed, shown = UseFinder(), set[str](), set[str]()
-        for spec in specs:
-            if (source := sources.get(spec.name)) and source.project.written is not None:
-                uses = finder.of(source, spec)
-                own = uses.concealed if spec.name in privileged else frozenset()
-                concealed |= own
-                shown |= uses.names - own
-        names = sorted((concealed - shown) & entries.keys())
-        values = {
-            n: entries[n].value for n in names if entries[n].value and not entries[n].services
-        }
-        return Withheld(values, privileged)
 
-    return await asyncio.to_thread(find)
+async def withheld_from_caller(operations: Operations, app: str) -> Withheld:
+    if not caller_is_limited():
+        return Withheld()
+    return await withheld_variables(operations, operations.memory, app)

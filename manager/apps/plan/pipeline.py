@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.files.withheld import Withheld, withheld_variables
 from manager.apps.intents.fix import check_fix
 from manager.apps.intents.kinds import (
     ChangeDomains,
@@ -34,14 +35,14 @@ from manager.apps.plan.placement.plan import has_placement, paths_to_survey, wit
 from manager.apps.plan.placement.port_needs import addresses_to_survey
 from manager.apps.plan.planner import DeployPlan, Planner
 from manager.apps.plan.privileges import (
-    check_borders,
+    check_prepared,
     check_privileges,
-    check_withheld,
     sources_of_deployer,
 )
 from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
 from manager.apps.plan.stop_notices import stop_notices
+from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
 from manager.apps.records.git_deploys import is_from_git
 from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
@@ -107,21 +108,35 @@ class Pipeline:
         if caller_is_limited() and isinstance(intent, Deploy | Edit):
             sources = await sources_of_deployer(before, operations, intent.sources)
             intent = replace(intent, sources=sources)
-        rendered = await asyncio.to_thread(self._render, before, intent, now)
-        await check_withheld(operations, rendered.target)
+        withheld = await self._withheld(before, intent)
+        rendered = await asyncio.to_thread(self._render, before, intent, withheld, now)
+        revealed = await check_withheld(
+            operations, rendered.view, rendered.state, rendered.target, withheld
+        )
         view, target = rendered.view, await self._pinned(rendered.view, rendered.target)
         plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
+        plan = with_revealed(view, plan, withheld, revealed, now)
         with planning(PlanContext(is_dry_run, intent.credentials)):
             await operations.writer.admit(plan.all_changes)
             await check_privileges(before, operations, target, plan)
-            await check_borders(operations, target, plan)
+            await check_prepared(operations, target, plan)
         await check_node_versions(self._memory, plan, ask)
         plan = await self._placed(view, target, plan)
         if not isinstance(intent, Scale):
             plan = await with_canaries(view, target, plan, operations, ask, now)
         return Planned(before, target, plan)
 
-    def _render(self, view: Tables, intent: Intent, now: datetime) -> _Rendered:
+    async def _withheld(self, view: Tables, intent: Intent) -> Withheld:
+        if isinstance(intent, Scale | Restore):  # they give no service another value
+            return Withheld()
+        changes: Sequence[Change] = ()
+        if isinstance(intent, ChangeValues):
+            changes = await asyncio.to_thread(intent.change, view)
+        return await withheld_variables(self._operations, view, intent.app.name, changes)
+
+    def _render(
+        self, view: Tables, intent: Intent, withheld: Withheld, now: datetime
+    ) -> _Rendered:
         sealer = self._operations.sealer
         history = judged_history(view, sealer, intent.app.name)
         if not (history.live or isinstance(intent, Deploy | Rollback)):
@@ -138,7 +153,7 @@ class Pipeline:
                 raise Conflict(f"app {history.app} was deployed meanwhile")
             changes, view, history = storing_settings(view, sealer, intent, history)
         state = read_state(view, sealer, history, specs)
-        wanted = next_state(state, intent)
+        wanted = with_stand_ins(next_state(state, intent), withheld)
         return _Rendered(view, changes, wanted, render(view, state, wanted, intent))
 
     def _plan(self, rendered: _Rendered, now: datetime) -> DeployPlan:

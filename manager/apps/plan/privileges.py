@@ -1,20 +1,19 @@
 """Keeps what deployers have prepared away from privileged services and from other apps."""
 
-import asyncio
-
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
-from manager.apps.files.withheld import withheld_variables
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
+from manager.apps.specs.spec_entries import container_of, with_container
 from manager.control.operations import Operations
 from manager.sidecars import linked_specs
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.engine_http.callers import acting_as, caller_apps, current_caller
+from shoal.model.access.api import Role
 from shoal.model.apps.versions import short_name
 from shoal.model.changes import Change
 from shoal.model.errors import PermissionDenied
@@ -48,29 +47,39 @@ async def check_privileges(
                 )
 
 
-async def check_borders(operations: Operations, target: Target, plan: DeployPlan) -> None:
-    """Check what a limited user has prepared with that user's rights, also for an admin."""
-    if caller_apps():  # the whole plan was checked so
-        return
-    for step in plan.services:
-        if (setting := target.confined.get(step.spec.name)) is None:
-            continue
+async def check_prepared(operations: Operations, target: Target, plan: DeployPlan) -> None:
+    """Check what a deployer has prepared with that deployer's rights, whoever applies it."""
+    caller = current_caller()
+    for step in () if caller.apps else plan.services:  # else the whole plan was checked so
         names = {step.spec.name}
         if wanted := target.app.services.get(step.spec.name):
             names.update(name for _, name in references_of(wanted.spec))
-        changes = [c for c in plan.all_changes if _name_of(c) in names]
-        try:
-            with acting_as(current_caller().limited_to(target.app.name)):
-                await operations.writer.admit(changes)
-        except PermissionDenied as error:
-            raise PermissionDenied(f"{error}. It would get {setting}") from error
+        kinds = {
+            (one.by_app_user, one.by_app_user or one.chooses_secrets): one.setting
+            for one in reversed(target.confined.get(step.spec.name, ()))
+        }
+        for (by_app_user, with_secrets), setting in reversed(kinds.items()):
+            changes = [c for c in plan.all_changes if _name_of(c) in names]
+            author = caller.limited_to(target.app.name)
+            if not by_app_user:  # it may change no secret, so other changes of them must pass
+                author = replace(caller, role=Role.DEPLOYER.value)
+                changes = [c for c in changes if not isinstance(c.object, Secret)]
+            if not with_secrets:
+                changes = [_with_secrets_of(step.before, change) for change in changes]
+            try:
+                with acting_as(author):
+                    await operations.writer.admit(changes)
+            except PermissionDenied as error:
+                raise PermissionDenied(f"{error}. It would get {setting}") from error
 
 
-async def check_withheld(operations: Operations, target: Target) -> None:
-    """Refuse to put a value that the caller may not read where the caller can read it."""
-    if (withheld := await withheld_variables(operations, target.app.name)).values:
-        specs = [service.spec for service in target.app.services.values()]
-        await asyncio.to_thread(withheld.check_unused, specs, target.sources)
+def _with_secrets_of(before: Service | None, change: Change) -> Change:
+    if not isinstance(service := change.object, Service):
+        return change
+    spec = with_container(
+        service.spec, secrets=container_of(before.spec).secrets if before else ()
+    )
+    return replace(change, object=replace(service, spec=spec))
 
 
 def _name_of(change: Change) -> str:

@@ -38,7 +38,7 @@ from manager.view import View
 from shoal.common.masked_text import masking_errors
 from shoal.model.apps.compose_files import NOT_KEPT
 from shoal.model.apps.names import service_key
-from shoal.model.apps.settings import secret_name
+from shoal.model.apps.settings import secret_name, withheld_value
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import InvalidArgument
@@ -99,6 +99,9 @@ class Refresher:
                 values[name] = None
             elif name in source.applied.values:
                 values[name] = source.applied.values[name]
+        for name in self.settings.withheld.get(spec.name, frozenset()) & values.keys():
+            if values[name] and (name in current or source.is_stored(name)):
+                values[name] = withheld_value(name)
         variables, stored = present(settings.variables), present(settings.secrets)
         lacking = {
             k.name for k, one in kept.items() if k.kind == SECRET and one.entry.is_removed

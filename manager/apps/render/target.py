@@ -11,6 +11,19 @@ from manager.apps.records.source_history import Sources
 from manager.apps.specs.shared_objects import Payloads
 
 
+class Prepared(Struct, frozen=True):
+    """A change of a service that a deployer has prepared, and whose rights it has.
+
+    Attributes:
+        setting: describes it, with advice.
+        chooses_secrets: it decides which secrets the service gets.
+    """
+
+    setting: str
+    by_app_user: bool = True
+    chooses_secrets: bool = True
+
+
 class Target(Struct, frozen=True, kw_only=True):
     """The objects to create or update for an intent, and the services to remove.
 
@@ -28,7 +41,7 @@ class Target(Struct, frozen=True, kw_only=True):
         unattributed: by service, a running value of unknown author, which gains no privileges.
         own_payloads: by service, the secrets and configs that it keeps with other content than
             their names will have.
-        confined: by service, a change that a user who is limited to apps has prepared.
+        confined: by service, the changes that deployers have prepared.
     """
 
     intent: Intent
@@ -44,7 +57,7 @@ class Target(Struct, frozen=True, kw_only=True):
     untrusted: Mapping[str, str] = field(default_factory=dict)
     unattributed: Mapping[str, str] = field(default_factory=dict)
     own_payloads: Mapping[str, Payloads] = field(default_factory=dict)
-    confined: Mapping[str, str] = field(default_factory=dict)
+    confined: Mapping[str, tuple[Prepared, ...]] = field(default_factory=dict)
 
     @property
     def deploy(self) -> Deploy | None:

@@ -1,8 +1,11 @@
 """Finds the values in a rendered spec that no admin has chosen. Reads files."""
 
+from collections.abc import Iterator
+
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import VARIABLE, SettingKey, present
 from manager.apps.render.refresh import Refreshed, Refresher
+from manager.apps.render.target import Prepared
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
@@ -67,10 +70,10 @@ def _of_unknown_author(key: SettingKey) -> str:
     )
 
 
-def confined_setting(
+def prepared_changes(
     refresher: Refresher, old: ServiceSource, running: ServiceSource | None, result: Refreshed
-) -> str:
-    """Describe a new value that may name another app's object, if a limited user chose it."""
+) -> Iterator[Prepared]:
+    """Yield the new values that may name other objects, if a deployer has chosen them."""
     uses, kept = (
         refresher.finder.of(old, result.spec),
         refresher.settings.kept(result.spec.name),
@@ -79,21 +82,30 @@ def confined_setting(
     entries |= {key.name: one.entry for key, one in kept.items() if key.kind == VARIABLE}
     changed = refresher.changed_names(old, result.source, uses)
     new = refresher.changed_names(running or ServiceSource(), result.source, uses)
-    naming = uses.other | uses.at_deploy
+    naming, choosing = uses.other | uses.at_deploy, uses.choosing_secrets
     for name in sorted(naming & (changed | new) & entries.keys()):
-        if entries[name].by_app_user:
-            return (
-                f"the variable {name}, which {entries[name].updated_by} has changed as a"
-                " limited user. Check it, and set it again as an admin"
+        entry = entries[name]
+        is_projects = entry.is_removed and result.source.value(name) is not None
+        if entry.by_app_user or not (entry.by_admin or is_projects):
+            yield Prepared(
+                f"the variable {name}, which {entry.updated_by} has changed as a"
+                f" {_role(entry.by_app_user)}. Check it, and set it again as an admin",
+                entry.by_app_user,
+                name in choosing,
             )
     before = refresher.finder.of(running or ServiceSource(), result.spec)
     for key, one in kept.items():
         is_new = key.name in (naming & changed) - before.other - before.at_deploy
         if key.kind == VARIABLE and is_new and not one.has_author:
-            return _of_unknown_author(key)
-    if old.project.by_app_user and naming & changed:
-        return (
-            "new values through a Compose file that a limited user has deployed. Check the"
-            " file, add --no-deploy, and deploy it as an admin"
+            yield Prepared(_of_unknown_author(key))
+    if (project := old.project).by_deployer and naming & changed:
+        yield Prepared(
+            f"new values through a Compose file that a {_role(project.by_app_user)} has"
+            " deployed. Check the file, add --no-deploy, and deploy it as an admin",
+            project.by_app_user,
+            bool(choosing & changed),
         )
-    return ""
+
+
+def _role(is_app_user: bool) -> str:
+    return "limited user" if is_app_user else "deployer"

@@ -7,12 +7,13 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
+from manager.apps.files.withheld import NONE_WITHHELD, Withheld, stand_ins
 from manager.apps.intents.kinds import ChangeValues, Intent
 from manager.apps.records.settings import VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.rollbacks import KeptSettings
 from manager.apps.render.target import Target
-from manager.apps.render.trust import confined_setting, unattributed_setting, untrusted_setting
+from manager.apps.render.trust import prepared_changes, unattributed_setting, untrusted_setting
 from manager.apps.specs.service_specs import named
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
@@ -23,7 +24,7 @@ from manager.view import View
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument, PermissionDenied
 from shoal.model.spec.network import NetworkSpec
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.spec.service import ServiceSpec
@@ -77,9 +78,8 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
             if (found := unattributed_setting(refresher, sources[name], result))
         },
         confined={
-            name: found
+            name: tuple(prepared_changes(refresher, sources[name], running.get(name), result))
             for name, result in results.items()
-            if (found := confined_setting(refresher, sources[name], running.get(name), result))
         },
     )
 
@@ -91,21 +91,28 @@ def _set_variables(intent: Intent, stored: Settings) -> frozenset[str]:
 
 
 def restored_spec(
-    view: View, sealer: Sealer, spec: ServiceSpec
+    view: View, sealer: Sealer, spec: ServiceSpec, withheld: Withheld = NONE_WITHHELD
 ) -> tuple[ServiceSpec, list[str]]:
     """Return a service's earlier spec with the running settings, and the differences.
 
-    The result has its networks by name.
+    The result has its networks by name. It is refused if it would get a withheld variable.
     """
     app, (restored,) = app_of(spec.labels), named(view, [spec])
     if read_settings(view, sealer, app) == Settings():
         return restored, []
     state = read_state(view, sealer, judged_history(view, sealer, app))
-    state = replace(state, settings=replace(state.settings, running=state.settings.accepted))
+    hidden = {} if spec.name in withheld.services else {spec.name: withheld.names}
+    settings = replace(state.settings, running=state.settings.accepted, withheld=hidden)
+    state = replace(state, settings=settings)
     refresher, source = Refresher(view, state, state.sources.running()), state.sources.of(spec)
     kept = KeptSettings(view, refresher, "that version")
     result = refresher.refresh(restored, source, [restored], is_old=True)
     safe = kept.applied_to(restored, source, result)
+    if names := stand_ins(withheld.names, result.spec, (*result.secrets, *result.configs)):
+        raise PermissionDenied(
+            f"that version of service {short_name(spec)} would get the variable {min(names)},"
+            " which only admins may read. An admin can allow that with `shoal rollback`"
+        )
     # By its name, a secret or config with a variable would have the stored value.
     running = payload_ids(
         state.history.accepted(spec.name) if spec.name in state.release else spec

@@ -49,6 +49,7 @@ class SettingsState(Struct, frozen=True, kw_only=True):
 
     Attributes:
         failed: their stored values have made a service fail.
+        withheld: by service, the variables for which it gets stand-ins.
         running: by service, the values of its spec.
         accepted: the same, but without values that are on trial or have failed there.
     """
@@ -56,6 +57,7 @@ class SettingsState(Struct, frozen=True, kw_only=True):
     stored: Settings = Settings()
     domains: tuple[AddedDomain, ...] = ()
     failed: frozenset[SettingKey] = frozenset()
+    withheld: Mapping[str, frozenset[str]] = field(default_factory=dict)
     running: Mapping[str, Running] = field(default_factory=dict)
     accepted: Mapping[str, Running] = field(default_factory=dict)
 

@@ -4,10 +4,11 @@ import hashlib
 from collections.abc import Iterable, Mapping
 
 import msgspec
-from msgspec import Struct, field
+from msgspec import UNSET, Struct, UnsetType, field
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
+from manager.apps.files.withholding import recorded
 from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import Applied, DeployedProject
 from manager.apps.records.settings import Settings, added_domains, read_settings
@@ -75,7 +76,12 @@ class DefinedVolume(Struct, frozen=True, kw_only=True):
 
 
 class AppDefinition(Struct, frozen=True, kw_only=True):
-    """It has only objects that belong to the app. External ones are just named by the specs."""
+    """It has only objects that belong to the app. External ones are just named by the specs.
+
+    Attributes:
+        withheld_variables, withheld_secrets: as in `WithheldSettings`. They are left out if
+            empty, so that other definitions keep their digests.
+    """
 
     format: int = FORMAT
     app: str
@@ -91,6 +97,8 @@ class AppDefinition(Struct, frozen=True, kw_only=True):
     volumes: tuple[DefinedVolume, ...] = ()
     binds: Mapping[str, BindVolume] = field(default_factory=dict)
     admin_images: tuple[str, ...] = ()
+    withheld_variables: tuple[str, ...] | UnsetType = UNSET
+    withheld_secrets: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def specs(self) -> list[ServiceSpec]:
@@ -152,7 +160,7 @@ def read_definition(view: View, sealer: Sealer, app: str) -> AppDefinition:
         )
         services[name] = _with_records(view, sealer, service)
     used = {reference for one in services.values() for reference in references_of(one.spec)}
-    origin = view.keyed(AppOrigin, app)
+    origin, withheld = view.keyed(AppOrigin, app), recorded(view, app)
     return AppDefinition(
         app=app,
         services=services,
@@ -171,6 +179,8 @@ def read_definition(view: View, sealer: Sealer, app: str) -> AppDefinition:
         volumes=_volumes(view, app, specs),
         binds=known_volumes(view, app),
         admin_images=admin_images(view, app),
+        withheld_variables=tuple(sorted(withheld.variables)) or UNSET,
+        withheld_secrets=tuple(sorted(withheld.secrets)) or UNSET,
     )
 
 

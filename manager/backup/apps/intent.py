@@ -7,6 +7,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import AppService, AppSpec, in_order
+from manager.apps.files.withholding import Names, recorded, recording
 from manager.apps.intents.kinds import Restore
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import (
@@ -195,6 +196,12 @@ def _storing(
         secrets={**wanted.secrets, **before.secrets, **secrets},
     )
     changes = [storing(view, sealer, app, settings, now)] if settings != before else []
+    withheld = recorded(view, app) | Names(
+        frozenset(definition.withheld_variables or ()),
+        frozenset(definition.withheld_secrets or ()),
+    )
+    if withheld != Names():
+        changes.append(recording(view, app, withheld, now))
     domains = AppDomains(id=AppDomains.id_for(app), created_at=now, domains=definition.domains)
     for record, is_needed in (
         (domains, definition.domains),

@@ -38,7 +38,7 @@ def load_project(options: ProjectOptions, files: Files | None = None) -> Project
             return project
         if options.untrusted:
             reader.interpolator = PathGuard(
-                options.untrusted, found.templates, reader.interpolator
+                options.untrusted, options.stored, found.templates, reader.interpolator
             )
         merged = Assembler(reader, found.directory, found.variables).assemble(found.files)
         with reader.with_positions():

@@ -1,7 +1,7 @@
-"""Keeps a variable that a deployer has stored from choosing files on another user's machine."""
+"""Keeps a variable that a deployer has stored from reading another user's files or shell."""
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
 from typing_extensions import override
@@ -14,18 +14,28 @@ _LOCAL_PATH = re.compile(
     r"|services/[^/]+/(develop|env_file|extends|label_file|security_opt|volumes"
     r"|build(/(context|dockerfile|additional_contexts|ssh|cache_from|cache_to)|$))"
 )
+_LOOKUP = re.compile(r"services/[^/]+/(environment|(?P<build>build/args))/\d+")
 _OUTSIDE = re.compile(r"(?:^|[=,])\s*[/~]|\.\.")
 
 
 class PathGuard(Interpolator):
-    """Refuses a local path that an `untrusted` variable leads out of its directory."""
+    """Refuses a local path that an `untrusted` variable leads out of its directory.
+
+    Nor may it be the name of a variable to look up. The manager knows which `stored` ones may
+    enter an environment, but it does not see builds.
+    """
 
     def __init__(
-        self, untrusted: Iterable[str], templates: Mapping[str, str], earlier: Interpolator
+        self,
+        untrusted: Iterable[str],
+        stored: Container[str],
+        templates: Mapping[str, str],
+        earlier: Interpolator,
     ) -> None:
         """`templates` are the entries of `.env`, which `earlier` has interpolated."""
         super().__init__()
         self.unset = earlier.unset
+        self._stored = stored
         self.untrusted = set(untrusted)
         for name, template in templates.items():
             if referenced_names(template) & self.untrusted:
@@ -35,7 +45,15 @@ class PathGuard(Interpolator):
     def tree(self, value: Any, variables: Mapping[str, str], path: KeyPath = ()) -> Any:
         result = super().tree(value, variables, path)
         names = referenced_names(value) & self.untrusted if isinstance(value, str) else ()
-        if names and _LOCAL_PATH.match("/".join(map(str, path))):
+        place = "/".join(map(str, path)) if names else ""
+        lookup = _LOOKUP.fullmatch(place)
+        if lookup and result in variables and (lookup["build"] or result not in self._stored):
+            raise WrongValue(
+                path,
+                f"a deployer has stored {min(names)}, so it may not select another variable:"
+                " set it as an admin, or write NAME=value",
+            )
+        if _LOCAL_PATH.match(place):
             harmless = Interpolator(strict=False).text(
                 value, {**variables, **dict.fromkeys(names, "x")}
             )

@@ -33,6 +33,7 @@ class RiskKind(StrEnum):
     UNTRACKED_FILES = "untracked-files"
     DOMAIN_LOST = "domain-lost"
     LIVE_BEFORE_PROMOTION = "live-before-promotion"
+    VARIABLE_REVEALED = "variable-revealed"
     DRAIN = "drain"
 
 

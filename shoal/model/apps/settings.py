@@ -124,8 +124,8 @@ def withheld_value(name: str) -> str:
 
 def withheld_error(name: str) -> PermissionDenied:
     return PermissionDenied(
-        f"the variable {name} fills a secret or a volume option of a privileged service, so"
-        " only admins may read it or use it elsewhere"
+        f"the variable {name} was given to a privileged service as a secret or a volume"
+        " option, so only admins may read it, change it or use it elsewhere"
     )
 
 

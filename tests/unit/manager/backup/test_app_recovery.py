@@ -10,8 +10,10 @@ from manager.apps.records.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.apps.definition import decoded, read_definition
 from manager.control.credentials import registry_auth_of
+from manager.gateway.listener import limit_writes
 from manager.view import adopted_volumes, is_stopped
 from shoal.common.engine_http.callers import acting_as
+from shoal.common.host.config import HostConfig
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.api import shoal_routes
 from shoal.model.api.route import ADMIN
@@ -27,6 +29,7 @@ from shoal.model.spec.secrets_and_configs import PayloadSpec
 from shoal.model.stack_labels import APP_LABEL
 from shoal.model.volumes.locations import AnonymousVolumes
 from tests.builders import make_spec
+from tests.integration.compose import test_withheld_variables as withheld
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import HOUR, NODES, app_with
 from tests.unit.manager.backup.defined_apps import (
@@ -434,3 +437,16 @@ async def test_members_of_a_cluster_are_restored_on_different_nodes(place) -> No
     async with defined_apps(place) as new:
         assert (await new.recover()).succeeded
         assert len({new.apps.home(f"shop_{name}") for name in names}) == len(names)
+
+
+@with_place
+async def test_variable_stays_withheld_without_its_privileged_service(place) -> None:
+    async with defined_apps(place) as old:
+        limit_writes(old.apps.manager.backend, HostConfig())
+        await withheld.deployed(old.shop)
+        await withheld.deploy_without_vpn(old.shop)
+        await old.schedule()
+    place.hand_over()
+    async with defined_apps(place) as new:
+        assert (await new.recover()).succeeded
+        assert await withheld.revealed(new.shop) == withheld.STAND_IN

@@ -1,0 +1,193 @@
+"""Decides when withholding begins and ends, and stores it with the write that causes it."""
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from datetime import datetime
+
+from msgspec import Struct
+
+from manager.apps.files.uses import UseFinder
+from manager.apps.records.history_store import read_history
+from manager.apps.records.service_source import ServiceSource
+from manager.apps.records.settings import Settings, present, read_settings
+from manager.apps.records.source_history import SourceHistory
+from manager.apps.specs.spec_entries import container_of, entry_for, environment_of, secret_ids
+from manager.control.operations import Operations
+from manager.store.draft import Draft
+from manager.store.keyed_changes import put
+from manager.store.tables import Tables
+from manager.view import View
+from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.apps.settings import AppSettings
+from shoal.model.apps.versions import app_of
+from shoal.model.apps.withheld import WithheldSettings
+from shoal.model.changes import Change, Delete
+from shoal.model.objects import Service
+from shoal.model.spec.service import ServiceSpec
+
+
+class Names(Struct, frozen=True):
+    """As in `WithheldSettings`."""
+
+    variables: frozenset[str] = frozenset()
+    secrets: frozenset[str] = frozenset()
+
+    def __or__(self, other: "Names") -> "Names":
+        return Names(self.variables | other.variables, self.secrets | other.secrets)
+
+    def __and__(self, other: "Names") -> "Names":
+        return Names(self.variables & other.variables, self.secrets & other.secrets)
+
+    def __sub__(self, other: "Names") -> "Names":
+        return Names(self.variables - other.variables, self.secrets - other.secrets)
+
+
+class _Survey(Struct, frozen=True):
+    """What an app's services do with its settings at one moment.
+
+    Attributes:
+        private: only privileged services have them, in secrets and driver options.
+        exposed: deployers can read the stored value in a service, and not through their files.
+        existing: stored, or unset while a privileged service still has the value.
+    """
+
+    private: Names
+    exposed: Names
+    existing: Names
+
+
+def recorded(view: View, app: str) -> Names:
+    record = view.keyed(WithheldSettings, app)
+    return Names(frozenset(record.variables), frozenset(record.secrets)) if record else Names()
+
+
+def recording(view: View, app: str, names: Names, now: datetime) -> Change:
+    record = WithheldSettings(
+        id=WithheldSettings.id_for(app),
+        created_at=now,
+        updated_at=now,
+        variables=tuple(sorted(names.variables)),
+        secrets=tuple(sorted(names.secrets)),
+    )
+    return put(view, record)
+
+
+def readable_names(
+    finder: UseFinder, spec: ServiceSpec, source: ServiceSource, *, is_privileged: bool
+) -> frozenset[str]:
+    """Return the variables that a service names where deployers can read them."""
+    if not finder.can_read(source):
+        return frozenset()
+    uses = finder.of(source, spec)
+    return uses.names - uses.concealed if is_privileged else uses.names
+
+
+def in_environment(spec: ServiceSpec, values: Mapping[str, str]) -> set[str]:
+    """Return the variables that a service has under their own names."""
+    entries = environment_of(spec)
+    return {n for n, value in values.items() if value and entries.get(n) == entry_for(n, value)}
+
+
+class Withholding:
+    """One app's withheld settings. `privileged` are services that only their nodes reveal."""
+
+    def __init__(
+        self, operations: Operations, view: Tables, app: str, privileged: Collection[str] = ()
+    ) -> None:
+        self._operations = operations
+        self._view = view
+        self._app = app
+        self._privileged = privileged
+        self._finder = UseFinder()
+        self._settings = read_settings(view, operations.sealer, app)
+
+    async def names(self, changes: Sequence[Change] = ()) -> Names:
+        """Return what is withheld once the current caller has written these changes."""
+        return (await self._decide(changes))[0]
+
+    async def changes_with(self, changes: Sequence[Change], now: datetime) -> list[Change]:
+        """Return the write of the record that belongs into the same transaction."""
+        names, private = await self._decide(changes)
+        stored = recorded(self._view, self._app)
+        only_deletes = all(isinstance(change, Delete) for change in changes)
+        if only_deletes and names - private - stored == Names():
+            return []  # no evidence is lost, and a full store accepts only deletions
+        return [recording(self._view, self._app, names, now)] if names != stored else []
+
+    async def _decide(self, changes: Sequence[Change]) -> tuple[Names, Names]:
+        """Return the withheld names, and those that the services still show to be."""
+        view, draft = self._view, Draft(self._view)
+        draft.apply(changes)
+        if draft.keyed(AppSettings, self._app) is None:
+            return Names(), Names()
+        stored = recorded(view, self._app)
+        before = await self._survey(view, stored)
+        names = _adopted(stored, before)
+        after = await self._survey(draft, names) if changes else before
+        names = (names | after.private) & after.existing
+        # A sidecar loses its privileges when its owner is deleted, and nobody means that.
+        removes = any(isinstance(c, Delete) and isinstance(c.object, Service) for c in changes)
+        if not (caller_is_limited() or removes):
+            names -= after.exposed - before.exposed
+        return names, after.private
+
+    async def _survey(self, view: View, withheld: Names) -> _Survey:
+        app, sealer, writer = self._app, self._operations.sealer, self._operations.writer
+        specs = [service.spec for service in view.services_of_app(app)]
+        privileged = {
+            spec.name
+            for spec in specs
+            if secret_ids(spec) or container_of(spec).mounts
+            if spec.name in self._privileged or writer.known_privileges(view, spec)
+        }
+        sources: Mapping[str, ServiceSource] = {}
+        if privileged or withheld.variables:  # most apps need no file read
+            sources = SourceHistory(view, sealer, read_history(view, app)).running()
+        secrets = frozenset(one.name for one in view.secrets() if app_of(one.labels) == app)
+        services = [(spec, sources.get(spec.name, ServiceSource())) for spec in specs]
+        settings = read_settings(view, sealer, app)
+        return await asyncio.to_thread(self._read, services, privileged, settings, secrets)
+
+    def _read(
+        self,
+        services: Sequence[tuple[ServiceSpec, ServiceSource]],
+        privileged: Collection[str],
+        settings: Settings,
+        secrets: frozenset[str],
+    ) -> _Survey:
+        values, earlier = settings.values, self._settings.values
+        concealed, running, shown, mounted, shared = (set[str]() for _ in range(5))
+        exposed = {
+            name for name, entry in present(settings.variables).items() if entry.services
+        }
+        for spec, source in services:
+            if is_privileged := spec.name in privileged:
+                own = self._finder.of(source, spec).concealed
+                concealed |= own & values.keys()
+                running |= {
+                    name for name in own if source.is_stored(name) and source.value(name)
+                }
+            (mounted if is_privileged else shared).update(
+                secrets.intersection(secret_ids(spec))
+            )
+            exposed |= in_environment(spec, values)
+            names = readable_names(self._finder, spec, source, is_privileged=is_privileged)
+            had = {name for name in names & values.keys() if source.value(name) == values[name]}
+            if source.project.by_deployer:  # its author cannot claim a variable in advance
+                shown |= had | (names & earlier.keys())
+            else:
+                shown |= names
+                exposed |= had
+        return _Survey(
+            private=Names(frozenset(concealed - shown - exposed), frozenset(mounted - shared)),
+            exposed=Names(frozenset(exposed), frozenset(shared)),
+            existing=Names(frozenset(running | values.keys()), secrets),
+        )
+
+
+def _adopted(names: Names, found: _Survey) -> Names:
+    """Correct a record for what happened without it.
+
+    Managers before 0.5 do not write it, and a volume can become a host mount on its node.
+    """
+    return (names | found.private) & found.existing
