@@ -12,10 +12,13 @@ class PlanContext(NamedTuple):
     Attributes:
         is_dry_run: it will not be carried out, so its images may be yet to be built.
         logins: the `X-Registry-Auth` values that the caller has sent, by service name.
+        has_checked_secrets: the services' secrets have passed the check already, with the
+            rights of the user who chose them.
     """
 
     is_dry_run: bool
     logins: Mapping[str, str]
+    has_checked_secrets: bool = False
 
 
 _current: ContextVar[PlanContext | None] = ContextVar("plan", default=None)

@@ -167,10 +167,12 @@ class StoreLimits:
             refuse(f"service {name} has", await self.privileges(before.spec))
         if stays:
             check_not_disguised(before, service)
-            moved = () if caller_apps() else _secrets_moved(before, service)
+            is_checked = (plan := current_plan()) is not None and plan.has_checked_secrets
+            moved = () if caller_apps() or is_checked else _secrets_moved(before, service)
             found = (*await self.privileges(service.spec), *moved)
             refuse(f"service {name} asks for", (*found, *self._login_moved(before, service)))
-            await self._check_new_secrets(before, service)
+            if not is_checked:
+                await self._check_new_secrets(before, service)
             await self._check_seeds(before, service)
         for other, effect in list(
             route_conflicts(self._view, before, service if stays else None)

@@ -116,10 +116,10 @@ class Pipeline:
         view, target = rendered.view, await self._pinned(rendered.view, rendered.target)
         plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
         plan = with_revealed(view, plan, withheld, revealed, now)
-        with planning(PlanContext(is_dry_run, intent.credentials)):
+        with planning(context := PlanContext(is_dry_run, intent.credentials)):
             await operations.writer.admit(plan.all_changes)
             await check_privileges(before, operations, target, plan)
-            await check_prepared(operations, target, plan)
+            await check_prepared(operations, target, plan, context)
         await check_node_versions(self._memory, plan, ask)
         plan = await self._placed(view, target, plan)
         if not isinstance(intent, Scale):

@@ -7,8 +7,8 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.records.source_history import Sources
 from manager.apps.render.target import Target
-from manager.apps.specs.spec_entries import container_of, with_container
 from manager.control.operations import Operations
+from manager.control.plan_context import PlanContext, planning
 from manager.sidecars import linked_specs
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -47,7 +47,9 @@ async def check_privileges(
                 )
 
 
-async def check_prepared(operations: Operations, target: Target, plan: DeployPlan) -> None:
+async def check_prepared(
+    operations: Operations, target: Target, plan: DeployPlan, context: PlanContext
+) -> None:
     """Check what a deployer has prepared with that deployer's rights, whoever applies it."""
     caller = current_caller()
     for step in () if caller.apps else plan.services:  # else the whole plan was checked so
@@ -64,22 +66,12 @@ async def check_prepared(operations: Operations, target: Target, plan: DeployPla
             if not by_app_user:  # it may change no secret, so other changes of them must pass
                 author = replace(caller, role=Role.DEPLOYER.value)
                 changes = [c for c in changes if not isinstance(c.object, Secret)]
-            if not with_secrets:
-                changes = [_with_secrets_of(step.before, change) for change in changes]
+            context = context._replace(has_checked_secrets=not with_secrets)
             try:
-                with acting_as(author):
+                with acting_as(author), planning(context):
                     await operations.writer.admit(changes)
             except PermissionDenied as error:
                 raise PermissionDenied(f"{error}. It would get {setting}") from error
-
-
-def _with_secrets_of(before: Service | None, change: Change) -> Change:
-    if not isinstance(service := change.object, Service):
-        return change
-    spec = with_container(
-        service.spec, secrets=container_of(before.spec).secrets if before else ()
-    )
-    return replace(change, object=replace(service, spec=spec))
 
 
 def _name_of(change: Change) -> str:
