@@ -6,7 +6,10 @@ at the second write of a service, at another caller's write, or after a pause. T
 stored when the next batch begins. Batches only group writes, and are only in memory.
 """
 
-from collections.abc import Iterable, Sequence
+import asyncio
+from collections.abc import AsyncIterator, Iterable, Sequence
+from contextlib import asynccontextmanager, suppress
+from weakref import WeakValueDictionary
 
 import msgspec
 
@@ -30,6 +33,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, app_of
 from shoal.model.audit import Caller
 from shoal.model.changes import Change, Create
+from shoal.model.errors import ClusterError
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -63,6 +67,7 @@ class VersionRecorder:
         self._memory = operations.memory
         self._clock = clock
         self._batches: dict[str, _Batch] = {}
+        self._turns = WeakValueDictionary[str, asyncio.Lock]()
 
     def listed_networks(self, label_filters: Iterable[str]) -> None:
         for name, _, app in (text.partition("=") for text in label_filters):
@@ -73,16 +78,23 @@ class VersionRecorder:
                 batch.is_of_stack, batch.ends_at = True, monotonic() + STACK_PAUSE_SECONDS
 
     async def create(self, spec: ServiceSpec, registry_auth: str = "") -> ServiceID:
-        return await self._operations.services.create(
-            spec, registry_auth, await self._begin(spec)
-        )
+        async with self._turn(app_of(spec.labels)):
+            storing = await self._begin(spec)
+            return await self._operations.services.create(spec, registry_auth, storing)
 
     async def update(
         self, name_or_id: str, request: ServiceUpdate
     ) -> tuple[Service, ServiceSpec]:
         """Return the old service and its new spec."""
-        storing = await self._begin(request.spec)
-        return await self._operations.services.update(name_or_id, request, storing)
+        old = request.spec
+        with suppress(ClusterError):  # the update repeats the lookup, and reports the error
+            old = find_service(self._memory, name_or_id).spec
+        spec = old if request.rolls_back else request.spec
+        if (left := app_of(old.labels)) not in ("", app_of(spec.labels)):
+            await self._batch_for(left, old.name, is_of_stack=False)
+        async with self._turn(app_of(spec.labels)):
+            storing = await self._begin(spec)
+            return await self._operations.services.update(name_or_id, request, storing)
 
     async def remove(self, name_or_id: str) -> None:
         """Remove a service. A full store accepts only a transaction that just deletes."""
@@ -94,6 +106,15 @@ class VersionRecorder:
         if app and self._memory.services_of_app(app):
             records = AppRecords(self._operations, self._clock, app)
             await records.write(lambda: self._noting(self._memory, app, caller))
+
+    @asynccontextmanager
+    async def _turn(self, app: str) -> AsyncIterator[None]:
+        """Let an app's writes take turns: they share records, so most would lose each retry."""
+        lock = self._turns.setdefault(app, asyncio.Lock()) if app else asyncio.Lock()
+        if lock.locked():
+            await self._operations.barrier.wait()  # without a quorum, all fail at once
+        async with lock:
+            yield
 
     async def _begin(self, spec: ServiceSpec) -> Storing:
         """Add a write to its batch, and return what builds its transaction."""

@@ -48,8 +48,8 @@ from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
 from manager.apps.render.target import Target
+from manager.apps.state.app_records import history_to_store
 from manager.apps.state.app_state import AppState, read_state
-from manager.apps.state.failed_values import judged_history
 from manager.apps.volumes.host_path_query import survey_paths
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
@@ -138,7 +138,7 @@ class Pipeline:
         self, view: Tables, intent: Intent, withheld: Withheld, now: datetime
     ) -> _Rendered:
         sealer = self._operations.sealer
-        history = judged_history(view, sealer, intent.app.name)
+        history = history_to_store(view, self._operations, intent.app.name, now)
         if not (history.live or isinstance(intent, Deploy | Rollback)):
             raise missing_app(view, history.app)
         if isinstance(intent, Fix):

@@ -5,16 +5,19 @@ store.
 """
 
 from collections.abc import Callable, Collection, Sequence
+from datetime import datetime
 
 import structlog
 from msgspec.structs import replace
 
+from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes
 from manager.apps.records.manual_edits import REPLICAS, edits_of, storing_edits
 from manager.apps.state.failed_values import judged_history
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator import spec_journal
 from manager.store.draft import Draft
+from manager.store.tables import Tables
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.journal import journal_key
@@ -25,6 +28,15 @@ from shoal.model.rebalancing import RebalancedServices
 from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 
 _log = structlog.get_logger(__name__)
+
+
+def history_to_store(view: Tables, operations: Operations, app: str, now: datetime) -> History:
+    """Judge the specs first: a leader before 0.5 does not, and rolls back by the ledger."""
+    draft = Draft(view)
+    for key in map(journal_key, view.services_of_app(app)):
+        for group in spec_journal.decide(draft, key, now, operations.ids).groups:
+            draft.apply(group.changes)
+    return judged_history(draft, operations.sealer, app)
 
 
 class AppRecords:
@@ -40,13 +52,9 @@ class AppRecords:
         """Store the version of the clients' changes, so that later writes are no part of it."""
 
         def decide() -> Sequence[Change]:
-            view, now = Draft(self._memory), self._clock.now()
-            for key in map(journal_key, view.services_of_app(self._app)):
-                # A leader before 0.5 stores no outcomes, and rolls back by the ledger.
-                for group in spec_journal.decide(view, key, now, self._operations.ids).groups:
-                    view.apply(group.changes)
+            view, now = self._memory, self._clock.now()
             return history_changes(
-                view, judged_history(view, self._operations.sealer, self._app)
+                view, history_to_store(view, self._operations, self._app, now)
             )
 
         await self.write(decide)

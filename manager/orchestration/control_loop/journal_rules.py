@@ -5,8 +5,7 @@ from collections.abc import Iterable
 from manager.orchestration.control_loop.service_rules import node_changed, task_changed
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
-from shoal.model.apps.journal import Outcome, SpecJournal, journal_key
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.journal import Outcome, SpecJournal, journal_app, journal_key
 from shoal.model.changes import Event
 from shoal.model.objects import Node, Service, Task
 from shoal.model.rollouts import AppRollout
@@ -35,7 +34,7 @@ def journal(event: Event, view: View) -> Iterable[str]:
 
 
 def _keys(objects: Iterable[object]) -> list[str]:
-    return [journal_key(s) for s in objects if isinstance(s, Service) and app_of(s.spec.labels)]
+    return [journal_key(s) for s in objects if isinstance(s, Service) and journal_app(s)]
 
 
 def _undecided(view: View, app: str) -> list[str]:

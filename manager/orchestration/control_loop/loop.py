@@ -309,6 +309,7 @@ def _tasks_behind(memory: Memory, key: str) -> int:
     """Estimate how many tasks a decider will read or create."""
     if not key:
         return len(tuple(memory.pending_tasks()))
-    service = memory.service(ServiceID(key))
+    identity = ServiceID(key.rpartition("/")[2])  # a journal's key begins with its app
+    service = memory.service(identity)
     wanted = effective_replicas(memory, service) if service is not None else 0
-    return max(wanted, len(memory.tasks_of_service(ServiceID(key))))
+    return max(wanted, len(memory.tasks_of_service(identity)))

@@ -11,9 +11,17 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.journal_adoption import guessed_entries, ledger_working
 from manager.orchestration.orchestrator.spec_outcomes import shown_outcome
+from manager.store.codec import encode
 from manager.store.keyed_changes import put
 from manager.view import View
-from shoal.model.apps.journal import Outcome, SpecEntry, SpecJournal, Writer, journal_key
+from shoal.model.apps.journal import (
+    Outcome,
+    SpecEntry,
+    SpecJournal,
+    Writer,
+    journal_app,
+    journal_key,
+)
 from shoal.model.apps.scale import is_same_spec, spec_digest
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
@@ -23,6 +31,8 @@ from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.spec.service import ServiceSpec
 
 KEPT_ENTRIES = 8
+SPEC_BYTES = 512 << 10
+"""Room for specs in one journal. Its transaction has three more, of up to 1 MiB each."""
 _FINAL = (Outcome.WORKED, Outcome.SILENT)
 
 Entries = Sequence[SpecEntry]
@@ -30,7 +40,7 @@ Entries = Sequence[SpecEntry]
 
 def entries_of(view: View, service: Service) -> Entries:
     """Return the entries, oldest first; the last is of the present spec. None outside apps."""
-    if not app_of(service.spec.labels):
+    if not journal_app(service):
         return ()
     journal = view.keyed(SpecJournal, journal_key(service))
     if journal is not None and (
@@ -44,10 +54,11 @@ def entries_of(view: View, service: Service) -> Entries:
 def spec_of(
     view: View, service: Service, entries: Entries, entry: SpecEntry
 ) -> ServiceSpec | None:
-    """Return an entry's spec; None if its version is no longer kept."""
+    """Return an entry's spec; None if it is no longer kept."""
     if entry.digest == entries[-1].digest:
         return service.spec
-    return entry.spec or _in_version(view, service, entry)
+    others = filter(None, (_in_version(view, service, entry), service.previous_spec))
+    return entry.spec or next((s for s in others if spec_digest(s) == entry.digest), None)
 
 
 def working_spec(view: View, service: Service, entries: Entries) -> ServiceSpec | None:
@@ -81,7 +92,7 @@ def journaled(
 
     A client's spec that equals the present one is entered only if it `repeats` that on purpose.
     """
-    if not (app := app_of(after.spec.labels)):
+    if not (app := journal_app(after)):
         return ()
     last = _last_version(view, app)
     entry = SpecEntry(
@@ -91,7 +102,7 @@ def journaled(
         app_version=rollout.app_version if rollout else last + 1,
         rollout=rollout.uid if rollout else "",
     )
-    if before is None or app_of(before.spec.labels) != app:
+    if before is None or journal_app(before) != app:
         return _storing(view, after, (entry,))
     entries, _ = _judged(view, before, now)
     if entries[-1].digest == entry.digest and not (rollout or repeats):
@@ -103,8 +114,8 @@ def undone(
     view: View, before: Service, after: Service, now: datetime, *, has_failed: bool = True
 ) -> tuple[Change, ...]:
     """Return the change that enters the rollback of an update."""
-    app = app_of(before.spec.labels)
-    if not app or app_of(after.spec.labels) != app or is_same_spec(before.spec, after.spec):
+    app = journal_app(before)
+    if not app or journal_app(after) != app or is_same_spec(before.spec, after.spec):
         return ()
     *entries, closed = _judged(view, before, now)[0]
     entries.append(replace(closed, outcome=Outcome.FAILED) if has_failed else closed)
@@ -179,14 +190,21 @@ def _storing(view: View, service: Service, entries: Entries) -> tuple[Change, ..
     if stored and (stored.spec_version, stored.entries) == (service.spec_version, entries):
         return ()
     worked = [i for i, entry in enumerate(entries) if entry.outcome is Outcome.WORKED]
-    kept = []
-    for index, entry in enumerate(entries):
-        is_needed = index in worked[-2:] or index == len(entries) - 2
-        has_own = is_needed and not is_same_spec(_in_version(view, service, entry), entry.spec)
-        if is_needed or index >= len(entries) - KEPT_ENTRIES:
-            kept.append(entry if has_own else replace(entry, spec=None))
+    needed = dict.fromkeys((*reversed(worked[-2:]), *range(len(entries))[-2:-1]))
+    specs, room = dict[int, ServiceSpec](), SPEC_BYTES
+    for index in needed:
+        spec = entries[index].spec
+        if spec is None or is_same_spec(_in_version(view, service, entries[index]), spec):
+            continue
+        if (room := room - len(encode(spec))) >= 0:
+            specs[index] = spec
+    kept = tuple(
+        replace(entry, spec=specs.get(index))
+        for index, entry in enumerate(entries)
+        if index in needed or index >= len(entries) - KEPT_ENTRIES
+    )
     journal = SpecJournal(
-        id=SpecJournal.id_for(key), spec_version=service.spec_version, entries=tuple(kept)
+        id=SpecJournal.id_for(key), spec_version=service.spec_version, entries=kept
     )
     return (put(view, journal),)
 

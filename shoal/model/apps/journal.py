@@ -4,6 +4,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
+from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.objects import KeyedObject, Service
 from shoal.model.spec.service import ServiceSpec
@@ -42,7 +43,7 @@ class SpecEntry(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         after: the app's newest stored version at the time of the write.
         app_version: the version that the write belongs to. That of a client is stored later.
         rollout: the `uid` of the rollout that wrote it.
-        spec: only if neither the service nor that version has it.
+        spec: only if neither the service nor that version has it, and if it is not too large.
     """
 
     by: Writer
@@ -66,5 +67,10 @@ class SpecJournal(KeyedObject, frozen=True, kw_only=True, gc=False):
     entries: tuple[SpecEntry, ...]
 
 
+def journal_app(service: Service) -> str:
+    """Return the app in whose versions a service is; empty if it has no journal."""
+    return "" if is_temporary(service.spec.labels) else app_of(service.spec.labels)
+
+
 def journal_key(service: Service) -> str:
-    return f"{app_of(service.spec.labels)}/{service.id}"
+    return f"{journal_app(service)}/{service.id}"

@@ -23,7 +23,7 @@ ROWS = tuple(row for row in TABLE if row.name != "node health")
 @asynccontextmanager
 async def control_loop(manager: Manager, seed: int = 9) -> AsyncIterator[asyncio.Task[None]]:
     """Run the leader's control loop. A later leader needs another `seed` for its IDs."""
-    commit = Commit(manager.kv, manager.memory, SystemIds())
+    commit = Commit(manager.kv, manager.memory, SystemIds(), epoch=(b"never deposed", 0))
     loop = ControlLoop(ROWS, manager.memory, commit, manager.clock, SeededIds(seed))
     async with asyncio.TaskGroup() as group:
         running = group.create_task(loop.run())
