@@ -1,13 +1,17 @@
-"""The apps of 0.2.0 and 0.3.0 are adopted without a restart, and then follow today's rules."""
+"""The apps of 0.2.0 to 0.4.0 are adopted without a restart, and then follow today's rules."""
 
 import json
 import os
+import re
+import subprocess
+from contextlib import ExitStack
 
 import pytest
 
 from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.tools import tool
 from tests.upgrade.user import User
-from tests.upgrade.versions import THIRD, TODAY, Version
+from tests.upgrade.versions import SECOND, TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(1500)]
 
@@ -23,23 +27,47 @@ _SERVICE = {
         "rollback_config": {"parallelism": 0, "monitor": "1ms"},
     },
 }
+GATED = "gated"
+"""A container of this release becomes healthy when the test lets it."""
+_GATED_WEB = {
+    "entrypoint": ["sh", "-c", f"[ $$CODE = {GATED} ] || touch /open; exec sleep 9999"],
+    "healthcheck": {
+        "test": ["CMD", "test", "-e", "/open"],
+        "interval": "1h",
+        "start_period": "1h",
+        "start_interval": "1s",
+    },
+    "deploy": {
+        "replicas": 2,
+        "update_config": {"order": "stop-first", "monitor": "3s", "failure_action": "rollback"},
+        "rollback_config": {"parallelism": 0, "monitor": "1ms"},
+    },
+}
 
 
 class App:
     """The services `web` and `worker`, whose release is the entry `CODE`."""
 
-    def __init__(self, user: User, name: str) -> None:
+    def __init__(self, user: User, name: str, web: dict | None = None) -> None:
+        self._web = web or _SERVICE
         self.user, self.name = User(user.cluster, user.folder / name), name
         self.cluster, self.shoal = user.cluster, self.user.shoal
 
     def deploy(self, web: str, worker: str, status: int = 0) -> str:
+        self.write(web, worker)
+        return self.shoal("deploy", status=status)
+
+    def write(self, web: str, worker: str, condition: str = "service_started") -> None:
         values = {"DB": "${DB:-one}", "LEVEL": "${LEVEL:-info}"}
         services = {
-            "web": {**_SERVICE, "environment": {"CODE": web, **values}},
-            "worker": {**_SERVICE, "environment": {"CODE": worker}, "depends_on": ["web"]},
+            "web": {**self._web, "environment": {"CODE": web, **values}},
+            "worker": {
+                **_SERVICE,
+                "environment": {"CODE": worker},
+                "depends_on": {"web": {"condition": condition}},
+            },
         }
         (self.user.folder / "compose.yaml").write_text(json.dumps({"services": services}))
-        return self.shoal("deploy", status=status)
 
     def update(self, *flags: str, state: str = "completed") -> None:
         name = f"{self.name}_web"
@@ -54,6 +82,32 @@ class App:
 
     def history(self) -> list[dict]:
         return self.cluster.call("m1", f"/shoal/v1/apps/{self.name}/history")
+
+    def states(self) -> list[str]:
+        return [version["State"] for version in self.history()]
+
+    def await_states(self, *states: str) -> None:
+        eventually(self.states, list(states).__eq__, seconds=120)
+
+    def containers(self) -> dict[str, str]:
+        """Map the app's containers, with those of a canary, to their releases."""
+        ids = self.cluster.docker("m1", "ps", "-q", f"--filter=name=^{self.name}_").split()
+        form = "--format={{.Id}} {{.Config.Env}}"
+        rows = self.cluster.run("m1", "inspect", form, *ids).stdout
+        return dict(re.findall(r"^(\w+) .*CODE=([\w-]+)", rows, re.MULTILINE))
+
+    def await_releases(self, *releases: str) -> None:
+        eventually(lambda: sorted(self.containers().values()), sorted(releases).__eq__)
+
+    def gated(self) -> list[str]:
+        return [key for key, release in self.containers().items() if release == GATED]
+
+    def open_gates(self) -> None:
+        """Let both tasks of the gated release become healthy, one after the other."""
+        (first,) = self.gated()
+        self.cluster.docker("m1", "exec", first, "touch", "/open")
+        (second,) = eventually(lambda: set(self.gated()) - {first}, bool)
+        self.cluster.docker("m1", "exec", second, "touch", "/open")
 
     def behind(self) -> list[str]:
         return self.cluster.call("m1", f"/shoal/v1/apps/{self.name}").get("Behind", [])
@@ -148,12 +202,12 @@ def check_rules(shop: App, values: str) -> None:
     shop.shoal("rollback", "shop", "2")
 
 
-@pytest.mark.parametrize("release", ["second", "third"], indirect=True)
+@pytest.mark.parametrize("release", ["second", "third", "fourth"], indirect=True)
 def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
     user, release, third, fourth
 ):
     cluster, shop, blog = user.cluster, App(user, "shop"), App(user, "blog")
-    has_settings = release.commit == THIRD
+    has_settings = release.commit != SECOND
     db, level = ("two", "debug") if has_settings else ("one", "info")
     make_history(shop, blog, has_settings)
     containers = cluster.containers()
@@ -182,3 +236,120 @@ def test_apps_follow_the_rules_after_upgrade_restore_and_downgrade(
     assert cluster.containers() == containers
     shop.shoal("rollback")
     assert (shop.runs(), shop.replicas(), shop.behind()) == (f"2 three {level}", 2, [])
+
+
+@pytest.mark.parametrize("release", ["second", "third", "fourth"], indirect=True)
+def test_hotfixes_since_the_last_stored_version_can_be_returned_to(user):
+    fixed, undone = App(user, "fixed"), App(user, "undone")
+    for app in (fixed, undone):
+        app.deploy("1", "1")
+        app.update("--env-add=CODE=hotfix")
+    undone.update(f"--env-add=CODE={BAD}", state="rollback_completed")
+    undone.await_releases("hotfix", "1")
+    containers = user.cluster.containers()
+    install(user.cluster, TODAY)
+
+    fixed.await_states("deployed", "deployed")
+    undone.await_states("deployed", "deployed", "failed")
+    assert "No changes" in undone.shoal("rollback")
+    assert user.cluster.containers() == containers
+    for app in (fixed, undone):
+        app.update(f"--env-add=CODE=also-{BAD}", state="rollback_completed")
+        app.await_releases("hotfix", "1")
+        app.deploy("2", "2")
+        app.shoal("rollback")
+        app.await_releases("hotfix", "1")
+        app.shoal("rollback", app.name, "1")
+        app.await_releases("1", "1")
+
+
+def interrupt_deploys(*apps: App) -> None:
+    """Deploy the gated release, and kill each client once its first task waits."""
+    with ExitStack() as clients:
+        for app in apps:
+            app.write(GATED, "2", "service_healthy")
+            host = {"DOCKER_HOST": app.cluster.hosts["m1"]["docker_host"]}
+            command = [*app.cluster.shoal, "deploy", "--timeout=900"]
+            client = subprocess.Popen(command, cwd=app.user.folder, env=os.environ | host)
+            clients.enter_context(client)
+            clients.callback(client.kill)
+        for app in apps:
+            app.await_releases("1", GATED, "1")
+
+
+@pytest.mark.parametrize("release", ["second", "third", "fourth"], indirect=True)
+def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
+    cluster, web = user.cluster, _SERVICE | _GATED_WEB
+    good, bad, manual = apps = [App(user, name, web) for name in ("good", "bad", "manual")]
+    for app in apps:
+        app.deploy("1", "1")
+    manual.update(f"--env-add=CODE={GATED}", state="updating")
+    manual.await_releases("1", GATED, "1")
+    interrupt_deploys(good, bad)
+    containers = cluster.containers()
+    install(cluster, TODAY)
+    assert [app.states() for app in apps] == [["deployed", "unfinished"]] * 3
+    assert cluster.containers() == containers
+
+    begun = {*good.gated(), *manual.gated()}
+    untouched = bad.containers().keys() - bad.gated()
+    cluster.docker("m1", "kill", *bad.gated())
+    good.open_gates()
+    manual.open_gates()
+    if release.commit == SECOND:  # its deploys ended with their requests
+        eventually(lambda: cluster.update_state("m1", "good_web"), "completed".__eq__)
+        good.await_releases(GATED, GATED, "1")
+        good.shoal("deploy")
+    for app, state in ((good, "deployed"), (manual, "deployed"), (bad, "failed")):
+        app.await_states("deployed", state)
+    good.await_releases(GATED, GATED, "2")
+    bad.await_releases("1", "1", "1")
+    assert "No changes" in good.shoal("deploy")
+    assert "No changes" in bad.shoal("rollback")
+    assert begun | untouched <= cluster.containers().keys()
+
+    for app in (good, manual):
+        app.shoal("rollback")
+        app.await_releases("1", "1", "1")
+
+
+@pytest.mark.parametrize("release", ["third", "fourth"], indirect=True)
+def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
+    cluster, apps = user.cluster, list[App]()
+    user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
+    for name in ("promoted", "aborted"):
+        web = {
+            "image": "demo/web:1",
+            "stop_signal": "SIGKILL",
+            "x-shoal-domain": f"{name}.localhost:80",
+            "deploy": {"update_config": {"monitor": "1ms", "order": "start-first"}},
+        }
+        apps.append(app := App(user, name, web))
+        app.deploy("1", "1")
+        app.deploy("2", "2")
+        app.write("3", "3")
+        assert "shoal promote" in app.shoal("deploy", "--canary=10")
+        app.await_releases("2", "3", "2")
+    promoted, aborted = apps
+    containers = cluster.containers()
+    install(cluster, TODAY)
+    for app in apps:
+        assert app.states() == ["deployed", "deployed", "held"]
+        assert "shoal promote" in app.shoal("deploy", "--canary=10")
+    assert cluster.containers() == containers
+
+    old = {key for key, release in aborted.containers().items() if release == "2"}
+    aborted.shoal("abort")
+    aborted.await_releases("2", "2")
+    assert aborted.states() == ["deployed", "deployed", "failed"]
+    assert "No changes" in aborted.shoal("rollback")
+    assert aborted.containers().keys() == old
+
+    promoted.shoal("promote")
+    promoted.await_releases("3", "3")
+    assert promoted.states() == ["deployed"] * 3
+    promoted.shoal("rollback")
+    promoted.await_releases("2", "2")
+    for app in apps:
+        app.shoal("rollback", app.name, "1")
+        app.await_releases("1", "1")
