@@ -76,7 +76,7 @@ from shoal.model.replication.reports import NodeReplication
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
-from shoal.model.rollouts import AppRollout, RolloutCheck
+from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.shutdowns import NodeMachine, NodeShutdown
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.take_over import PendingTakeOver, TakenOver
@@ -155,6 +155,7 @@ KINDS = (
     Kind(ComposeFiles, Owner.APP, Lifetime.HISTORY, prefix=app_owner("")),
     Kind(AppRollout, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RolloutCheck, Owner.APP, Lifetime.HISTORY, affects_plans=False),
+    Kind(RolloutTimers, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(AppArrival, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(DefinitionBackup, Owner.APP, Lifetime.HISTORY, affects_plans=False),
     Kind(RebalancedServices, Owner.APP, Lifetime.HISTORY, affects_plans=False),

@@ -14,7 +14,7 @@ from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.canary.records import is_candidate
 from shoal.model.defaults import mounts_in, update_rule
 from shoal.model.host_paths import is_within
-from shoal.model.objects import Node, Service, Task
+from shoal.model.objects import EPOCH, Node, Service, Task
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
@@ -65,11 +65,16 @@ def former_writer(view: View, task: Task, node: Node) -> FormerWriter | None:
 
 def awaits_grace_period(view: View, task: Task, now: datetime) -> bool:
     """Whether a task waits for a former writer that is still within its grace period."""
-    for old in _stopping_writers(view, task):
-        waited = now - old.updated_at - view.stalled_since(old.updated_at)
-        if waited < stop_limit(view, old.service_spec):
-            return True
-    return False
+    return now < grace_period_end(view, task)
+
+
+def grace_period_end(view: View, task: Task) -> datetime:
+    """Return when the last former writer that a task waits for is overdue."""
+    ends = (
+        old.updated_at + view.stalled_since(old.updated_at) + stop_limit(view, old.service_spec)
+        for old in _stopping_writers(view, task)
+    )
+    return max(ends, default=EPOCH)
 
 
 def inherits_data(view: View, task: Task, before: Task) -> bool:

@@ -71,7 +71,7 @@ from shoal.model.recreation import RecoveryProgress, Recreation
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import RestoreTestRecord
-from shoal.model.rollouts import AppRollout, RolloutCheck
+from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.spec_differences import differing_fields
 from shoal.model.states import UpdateState
 from shoal.model.take_over import TakenOver
@@ -109,7 +109,7 @@ _NOT_LOGGED = (
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
     *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
-    *(SpecJournal, GitBranch, GitLog, RecoveryProgress),
+    *(SpecJournal, GitBranch, GitLog, RecoveryProgress, RolloutTimers),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

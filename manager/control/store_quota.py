@@ -30,7 +30,7 @@ from shoal.model.changes import Change, Create, Delete, Group
 from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.errors import ResourceExhausted, Unavailable, Unimplemented
 from shoal.model.objects import Config, KeyedObject, Network, Secret, Service, StoredObject
-from shoal.model.rollouts import AppRollout, RolloutCheck
+from shoal.model.rollouts import AppRollout, RolloutCheck, RolloutTimers
 from shoal.model.store_usage import MIB, STORE_FULL_ADVICE, StoreUsage, mebibytes
 
 _log = structlog.get_logger(__name__)
@@ -63,7 +63,7 @@ _KINDS: dict[type[StoredObject], str] = {
     Config: "config",
 }
 _ALWAYS_ALLOWED = (
-    *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck),
+    *(LastBackup, VolumeHold, EndedSession, AppRollout, AppLedger, RolloutCheck, RolloutTimers),
     *(SpecJournal, AppEdits, VersionNote, WithheldSettings),
 )
 """Records exempt from the quota: small ones that backups, sign-out and updates need."""

@@ -4,6 +4,7 @@ The specs are in the app's version, so the record stays small enough to rewrite 
 """
 
 from collections.abc import Mapping
+from datetime import datetime, timedelta
 from enum import StrEnum
 
 import msgspec
@@ -11,8 +12,8 @@ import msgspec
 from shoal.model.api.apps import Progress, ServiceFailure
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.audit import Caller
-from shoal.model.ids import NodeID, ServiceID
-from shoal.model.objects import KeyedObject
+from shoal.model.ids import NodeID, ServiceID, TaskID
+from shoal.model.objects import EPOCH, KeyedObject
 
 
 class Phase(StrEnum):
@@ -164,3 +165,96 @@ class RolloutCheck(KeyedObject, frozen=True, kw_only=True, gc=False):
     domains: tuple[str, ...] = ()
     answers: tuple[Progress | str, ...] = ()
     is_done: bool = False
+
+
+class Trouble(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
+    """Why a service has failed, and the task that shows it; `node` only if it was placed."""
+
+    message: str
+    task_id: str = ""
+    task_name: str = ""
+    node: str = ""
+
+
+class Watch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """The timers and counts of the wait for the tasks of one spec.
+
+    Attributes:
+        old: the tasks that had exited before, and `stop_time` the others' time to stop.
+        crashes: the tasks that have exited since, each with its slot.
+        suspect: the last of those, or else a task that is not running yet.
+        progress_at: None while the timeout is paused.
+        ready: the most tasks that were ready, and `seen` checksums of the others' states.
+        noted_at: when those were last changed.
+        ready_at: when all tasks were found ready, if a node's clock is ahead.
+    """
+
+    old: tuple[TaskID, ...] = ()
+    stop_time: timedelta = timedelta()
+    crashes: tuple[tuple[TaskID, str], ...] = ()
+    suspect: Trouble | None = None
+    progress_at: datetime | None = None
+    ready: int = 0
+    seen: tuple[int, ...] = ()
+    noted_at: datetime = EPOCH
+    ready_at: datetime | None = None
+    copying_since: datetime | None = None
+    trouble: Trouble | None = None
+
+
+class StepTimers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """What a rollout knows about one service, in addition to its `StepState`.
+
+    Attributes:
+        is_cleared: its canary has passed, or it gets none.
+        since: when its old version was woken, or removed.
+        restarts: the `force_update` that was written; None before the write.
+        may_convert: the written spec may still turn into a job.
+        undone_for: why it is rolled back although it has not failed.
+    """
+
+    is_cleared: bool = False
+    since: datetime | None = None
+    restarts: int | None = None
+    may_convert: bool = False
+    watch: Watch | None = None
+    rolls_back_for: Trouble | None = None
+    undone_for: str = ""
+
+
+class TurnTimers(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """What a rollout knows about one member group.
+
+    Attributes:
+        goes_together: it has lost its majority, so its members take no turns.
+        blocked_since: since when nothing goes on but the wait for a member that is down.
+        running_since: for the tasks on nodes whose clocks are ahead.
+    """
+
+    goes_together: bool = False
+    blocked_since: datetime | None = None
+    running_since: Mapping[TaskID, datetime] = {}
+
+
+class RolloutTimers(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The timers and counts of a running rollout, keyed by the app. Its end deletes them.
+
+    Attributes:
+        rollout: the `uid` of that rollout.
+        groups: by the name of their first member.
+        at_once: the services of a rollback whose tasks are all replaced together.
+        epoch: of the leader that carries it out, and `taken_over_at` since when, if it is
+            not the first one.
+        checked_since: when the response check began to probe.
+    """
+
+    table = "rollout-timers"
+
+    rollout: str = ""
+    services: Mapping[str, StepTimers] = {}
+    groups: Mapping[str, TurnTimers] = {}
+    at_once: tuple[str, ...] = ()
+    epoch: int = 0
+    taken_over_at: datetime = EPOCH
+    checked_since: datetime | None = None
+    enabled_ingress: bool = False

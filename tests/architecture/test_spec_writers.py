@@ -27,7 +27,7 @@ OTHERS = {
         "apps/plan/risks.py:_without_volumes",
         "apps/rollout/at_once.py:replaced_at_once",
         "apps/rollout/canary/gate.py:_begin",
-        "apps/rollout/resuming.py:_before",
+        "apps/rollout/stored_steps.py:_before",
         "backup/apps/volume_plan.py:_with_services",
     ),
     "the service is in no version: a one-off task, a canary's candidate, or the ingress": (
@@ -47,7 +47,8 @@ OTHERS = {
     "the spec is that of a node, a network, the cluster, a schedule, a step or a backup": (
         "api/live/drain_forecast.py:drain_forecast",
         "api/live/label_forecast.py:label_warnings",
-        "apps/rollout/service_rollout.py:_follow_conversion",
+        "apps/plan/steps.py:refreshed",
+        "apps/rollout/service_decider.py:step",
         "apps/specs/shared_objects.py:network_changes",
         "backup/apps/intent.py:fitted",
         "backup/restore/new_source.py:reading_from",

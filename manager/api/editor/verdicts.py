@@ -12,7 +12,8 @@ from manager.api.backend import Backend
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.commands.request_check import RequestCheck
 from manager.apps.rollout.check_events import send_check
-from manager.apps.specs.service_watch import ServiceWatch
+from manager.apps.specs.alarm import Alarm
+from manager.apps.specs.service_watch import cause_of, look_at, new_watch
 from manager.apps.status.app import service_status
 from manager.control.lookup import find_service
 from manager.orchestration.orchestrator.readiness import readiness_of, update_state
@@ -120,7 +121,7 @@ class VerdictHandlers:
     async def _await_rollout(self, wanted: Service, timeout: int, display: Display) -> str:
         """Wait for the rollout of this spec; return why it failed, or ""."""
         view, clock = self._view, self._backend.clock
-        watch = ServiceWatch(view, wanted, clock.now(), timedelta(seconds=timeout))
+        watch, limit = new_watch(view, wanted, clock.now()), timedelta(seconds=timeout)
         with view.woken_by(Service, Task) as changed:
             while True:
                 changed.clear()
@@ -128,13 +129,14 @@ class VerdictHandlers:
                 if service.spec_version != wanted.spec_version:
                     if update_state(service) not in ROLLBACK_STATES:
                         return "it was changed by another update in the meantime"
-                    return f"{watch.cause(view, service).message}; it was rolled back"
-                watch.look(view, service, clock.now())
-                if watch.is_settled:
+                    return f"{cause_of(view, service, watch).message}; it was rolled back"
+                alarm = Alarm(view, clock.now())
+                watch, tasks, is_settled = look_at(view, service, watch, alarm, limit)
+                if is_settled:
                     return ""
                 if watch.trouble is not None:
                     return watch.trouble.message
-                count = f"{watch.tasks.ready}/{watch.tasks.desired}"
+                count = f"{tasks.ready}/{tasks.desired}"
                 display.update(
                     Progress(
                         kind="service", name=wanted.spec.name, state="Updating", detail=count

@@ -3,13 +3,12 @@
 import asyncio
 from datetime import timedelta
 
-from msgspec.structs import replace
-
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
-from manager.apps.rollout.service_rollout import failure_of, progress_of, task_detail
-from manager.apps.specs.service_watch import ServiceWatch, Trouble
+from manager.apps.rollout.wording import failure_of, progress_of, task_detail
+from manager.apps.specs.alarm import Alarm
+from manager.apps.specs.service_watch import look_at, new_watch
 from manager.apps.status.app import app_status
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
@@ -23,7 +22,7 @@ from shoal.model.autoscaling.settings import active_scale_settings
 from shoal.model.defaults import replicas_of, update_rule
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import Phase
+from shoal.model.rollouts import Phase, Trouble, Watch
 from shoal.model.states import FailureAction, UpdateState
 
 
@@ -38,7 +37,7 @@ class ScaleWatch:
         self._clock = clock
         self._plan = plan
         self._timeout = timeout
-        self._watches: dict[tuple[str, int], ServiceWatch] = {}
+        self._watches: dict[tuple[str, int], Watch] = {}
         self._ended: dict[str, Progress] = {}
         self._failures: list[ServiceFailure] = []
 
@@ -63,30 +62,29 @@ class ScaleWatch:
         view, now, name = self._memory, self._clock.now(), short_name(step.spec)
         if (service := view.service_named(step.spec.name)) is None:
             return self._failed(name, Trouble("it was removed meanwhile"), "")
-        if (key := (name, service.spec_version)) not in self._watches:
-            self._watches[key] = ServiceWatch(view, service, now, self._timeout)
-        watch, counts, state = (
-            self._watches[key],
-            count_tasks(view, service),
-            update_state(service),
+        key = (name, service.spec_version)
+        watch = self._watches.get(key) or new_watch(view, service, now)
+        watch, tasks, is_settled = look_at(
+            view, service, watch, Alarm(view, now), self._timeout
         )
-        watch.look(view, service, now)
+        self._watches[key] = watch
+        counts, state = count_tasks(view, service), update_state(service)
         # Which spec the tasks have is the update's concern.
         is_enough = state in (*IN_PROGRESS, *PAUSED) and counts.running >= counts.desired
-        if watch.is_settled or is_enough:
+        if is_settled or is_enough:
             word = "Running" if step.action is Action.KEEP else "Scaled"
             word = "Stopped" if is_stopped(view, service) else word
-            desired = watch.tasks.desired
+            desired = tasks.desired
             return progress_of(name, Phase.SUCCEEDED, word, f"{desired}/{desired}")
         rolls_back = update_rule(service.spec).failure_action is FailureAction.ROLLBACK
         if watch.trouble is not None and not (state is UpdateState.UPDATING and rolls_back):
             stands = f"{counts.running} of {counts.desired} tasks running"
             outcome = f"{name} keeps its new replicas: {stands}"
             return self._failed(name, watch.trouble, outcome)
-        return progress_of(name, Phase.WATCHING, "Scaling", task_detail(watch.tasks, service))
+        return progress_of(name, Phase.WATCHING, "Scaling", task_detail(tasks, service))
 
     def _failed(self, name: str, trouble: Trouble, outcome: str) -> Progress:
-        self._failures.append(replace(failure_of(self._memory, name, trouble), outcome=outcome))
+        self._failures.append(failure_of(name, trouble, outcome))
         return progress_of(name, Phase.FAILED, "Error", trouble.message)
 
     def _verdict(self) -> Verdict:

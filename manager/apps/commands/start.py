@@ -9,10 +9,12 @@ from msgspec.structs import replace
 from manager.apps.intents.selection import dependencies, for_running_release, named_services
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.records.history_store import read_history
+from manager.apps.rollout.member_turns import member_groups
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
-from manager.apps.rollout.service_group import ServiceGroup
-from manager.apps.rollout.service_rollout import ServiceRollout
 from manager.apps.rollout.service_writer import StartWriter
+from manager.apps.rollout.shell import Shell
+from manager.apps.rollout.states import Rollout, States
+from manager.apps.rollout.wording import progress_of
 from manager.apps.specs.service_specs import with_force_update
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import ended_hold_notices
@@ -22,11 +24,13 @@ from manager.view import View, is_stopped
 from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock
 from shoal.model.api.apps import DeployEvent, Progress, Verdict
+from shoal.model.apps.versions import short_name
 from shoal.model.changes import Update
 from shoal.model.defaults import is_job
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.objects import Service, Task
+from shoal.model.rollouts import Phase, RolloutTimers, StepState
 from shoal.model.sidecars import owner_names
 
 _NAMED = 5
@@ -49,16 +53,19 @@ class Start:
         self._memory = view = operations.memory
         self._app = app
         writer = StartWriter(operations, clock, app)
-        steps = _steps(view, app, names, restarts=restarts)
-        services = (ServiceRollout(step, view, writer, clock, timeout) for step in steps)
-        self._group = ServiceGroup(view, writer, clock, services)
-        self._services = self._group.services
+        self._steps = steps = {
+            s.spec.name: s for s in _steps(view, app, names, restarts=restarts)
+        }
+        groups, timers = member_groups(view, steps), RolloutTimers(id=RolloutTimers.id_for(app))
+        rollout = Rollout(steps=steps, groups=groups, timeout=timeout, began_at=clock.now())
+        states = States(services=dict.fromkeys(steps, StepState()), timers=timers)
+        self._shell = Shell(view, clock, writer, rollout, states)
         self._verb = "restart" if restarts else "start"
         self._subject = ", ".join(f"{app}/{name}" for name in names) or app
 
     async def check(self) -> None:
         """Raise unless the caller may change all of the services."""
-        steps = (service.step for service in self._services.values())
+        steps = self._steps.values()
         await self._operations.writer.admit(
             [Update(s.before) for s in steps if s.before and s.action is not Action.KEEP]
         )
@@ -66,7 +73,7 @@ class Start:
     async def run(self, send: Send) -> None:
         """Start the services, sending progress events and then the result."""
         error, lines = "", ProgressLines(send)
-        steps = (service.step for service in self._services.values())
+        steps = self._steps.values()
         restarted = (s.before for s in steps if s.before and s.action is Action.UPDATE)
         for notice in ended_hold_notices(self._memory, restarted):
             await send(DeployEvent(notice=notice))
@@ -85,21 +92,26 @@ class Start:
     async def _advance(self, lines: ProgressLines) -> bool:
         """Advance each service by one step. Return whether all have succeeded or failed."""
         await self._operations.barrier.wait()
-        await self._group.advance()
-        await lines.show(map(_progress, self._services.values()))
-        return self._group.is_done
+        await self._shell.advance()
+        states = self._shell.states
+        await lines.show(_progress(self._steps[name], s) for name, s in states.services.items())
+        return states.is_done
 
     def _verdict(self, error: str) -> Verdict:
-        services = self._services.values()
+        states = {
+            short_name(self._steps[n].spec): s for n, s in self._shell.states.services.items()
+        }
         failures = tuple(
             s.failure if s.failure.rolled_back else replace(s.failure, outcome="")
-            for s in services
+            for s in states.values()
             if s.failure
         )
-        changed = any(service.step.action is not Action.KEEP for service in services)
+        changed = any(step.action is not Action.KEEP for step in self._steps.values())
         if failures and not error:
             error = f"{first_names([failure.service for failure in failures], _NAMED)} failed"
-            if skipped := [s.name for s in services if s.progress.failed and not s.failure]:
+            if skipped := [
+                n for n, s in states.items() if s.phase is Phase.FAILED and not s.failure
+            ]:
                 error += f"; skipped because of that: {first_names(skipped, _NAMED)}"
         summary = f"{self._verb.capitalize()}ed {self._subject}"
         if error:
@@ -116,11 +128,10 @@ class Start:
         )
 
 
-def _progress(service: ServiceRollout) -> Progress:
-    progress, words = service.progress, {"Updating": "Restarting", "Updated": "Restarted"}
-    if service.step.action is not Action.UPDATE:
-        return progress
-    return replace(progress, state=words.get(progress.state, progress.state))
+def _progress(step: ServiceStep, now: StepState) -> Progress:
+    words = {"Updating": "Restarting", "Updated": "Restarted"}
+    word = words.get(now.state, now.state) if step.action is Action.UPDATE else now.state
+    return progress_of(short_name(step.spec), now.phase, word, now.detail)
 
 
 def _steps(

@@ -1,11 +1,16 @@
 """What a plan does to one service. Pure."""
 
+from collections.abc import Mapping
 from enum import StrEnum
 
 import msgspec
+from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import Dependency
+from manager.apps.specs.service_specs import with_force_update
 from manager.orchestration.orchestrator.slots import compare_specs
+from manager.view import View
+from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.data_mounts import Storage, data_mounts
@@ -58,3 +63,15 @@ class ServiceStep(msgspec.Struct, frozen=True, kw_only=True):
         """The named volumes and host paths that an updated service no longer writes to."""
         old = data_mounts(self.before.spec).values() if self.before is not None else ()
         return set(old).difference(data_mounts(self.spec).values())
+
+
+def refreshed(view: View, step: ServiceStep, scales: Mapping[str, ServiceSpec]) -> ServiceStep:
+    """Return a step with its service's restarts, and its replicas unless `scales` has some."""
+    present = view.service_named(step.spec.name)
+    if present is None or step.action is Action.REMOVE:
+        return step
+    if step.action is Action.KEEP and is_same_spec(step.spec, present.spec):
+        return replace(step, spec=present.spec)
+    restarts = max(spec.task_template.force_update for spec in (step.spec, present.spec))
+    scaled = with_scale_of(step.spec, scales.get(step.spec.name, present.spec))
+    return replace(step, spec=with_force_update(scaled, restarts))

@@ -48,7 +48,7 @@ class AddressBudget:
             for network in _networks(step)
         )
 
-    def reserve(self, step: ServiceStep) -> None:
+    def reserve(self, step: ServiceStep, *, is_written: bool = True) -> None:
         """Reserve addresses for a started step until its old tasks have stopped."""
         service = self._view.service_named(step.spec.name)
         if not _is_rolling_update(step) or service is None:
@@ -56,7 +56,7 @@ class AddressBudget:
         tasks = readiness_of(self._view, service)
         living = [task for task in self._view.tasks_of_service(service.id) if not task.ended]
         surplus = max(0, sum(1 for task in living if task.networks) - tasks.desired)
-        if tasks.is_ready and len(living) <= tasks.desired:
+        if is_written and tasks.is_ready and len(living) <= tasks.desired:
             return
         self._updates += 1
         self.frees_room = self.frees_room or tasks.blocked is None

@@ -2,49 +2,39 @@
 
 import asyncio
 from collections.abc import Callable
-from datetime import datetime, timedelta
 
 import structlog
 from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
+from manager.apps.plan.steps import Action
 from manager.apps.records.git_deploys import is_from_git
-from manager.apps.records.history_store import read_history
-from manager.apps.records.source_history import SourceHistory
-from manager.apps.rollout.at_once import replaced_at_once
-from manager.apps.rollout.caller_rights import ACCOUNT_KINDS
-from manager.apps.rollout.canary.gate import StoredCanaryGate
-from manager.apps.rollout.early_end import earliest_end
+from manager.apps.rollout.canary.gate import CanaryGate
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollout.response_check import ResponseCheck
 from manager.apps.rollout.results import result_of, stopped
-from manager.apps.rollout.resuming import resumed_steps
-from manager.apps.rollout.service_group import ServiceGroup
-from manager.apps.rollout.service_rollout import ServiceRollout
+from manager.apps.rollout.shell import Shell
+from manager.apps.rollout.stored_steps import load, with_states
 from manager.apps.rollout.writer import RolloutWriter
 from manager.apps.state.app_records import AppRecords
 from manager.control.operations import Operations
 from manager.view import View
 from shoal.common.aio.waiting import wait_for_event
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.apps.versions import VersionState
 from shoal.model.audit import SHOAL
-from shoal.model.canary.records import Canary
 from shoal.model.errors import ClusterError, Unavailable, first_of
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.settings import IngressSettings
-from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout, Phase, StepState
+from shoal.model.objects import Object
+from shoal.model.rollouts import AppRollout, Phase
 
 _log = structlog.get_logger(__name__)
 
-_HELD_SECONDS = 5.0
 _SAVED_PER_SECOND = 200
-"""Limits how often the record of a large app is rewritten, in services."""
-_MOVING = (Phase.CANARY, Phase.HELD, Phase.WATCHING)
-"""The phases whose details the following manager derives itself."""
+"""Limits how often the records of a large app are rewritten, in services."""
 
 
 class Driver:
@@ -65,10 +55,7 @@ class Driver:
         self._is_in_charge = is_in_charge
         self._ask_agent = ask_agent
         self._writer = RolloutWriter(operations, clock, rollout, is_in_charge)
-        self._group: ServiceGroup | None = None
-        self._enabled_ingress = False
-        self._save_after = 0.0
-        self._early_end: datetime | None = None
+        self._shell: Shell | None = None
 
     async def run(self) -> None:
         """Return once the rollout has ended, or is no longer this manager's."""
@@ -82,98 +69,63 @@ class Driver:
                 await self._stop("an internal error occurred: see the leader's log")
 
     async def _drive(self) -> None:
-        with self._memory.woken_by(
-            Service, Task, Canary, AppRollout, *ACCOUNT_KINDS
-        ) as changed:
+        with self._memory.woken_by(Object) as changed:
             while self._is_in_charge() and self._writer.stored() is not None:
                 changed.clear()
                 try:
-                    await self._advance()
+                    rest = await self.advance()
                 except Unavailable as error:
                     _log.info("rollout waits", app=self._rollout.app, reason=str(error))
                     await asyncio.sleep(POLL_SECONDS)
+                    continue
                 if self._writer.stored() is not None:
-                    is_held = self._group is not None and self._group.is_held
-                    await asyncio.sleep(POLL_SECONDS if is_held else REST_SECONDS)
-                    await wait_for_event(changed, _HELD_SECONDS if is_held else self._pause())
+                    await asyncio.sleep(rest)
+                    await wait_for_event(changed, self._pause())
 
-    def _pause(self) -> float:
-        if self._early_end is None:
+    def _pause(self) -> float | None:
+        if self._memory.has_old_leader:  # the election that ends a stand-in changes no object
             return POLL_SECONDS
-        return min(POLL_SECONDS, (self._early_end - self._clock.now()).total_seconds())
+        wake_at = self._shell.wake_at if self._shell else None
+        return (wake_at - self._clock.now()).total_seconds() if wake_at else None
 
-    async def _advance(self) -> None:
+    async def advance(self) -> float:
+        """Go on as far as possible, and store the states. Return the seconds to rest."""
         # a partitioned manager must not decide the outcome
         await self._operations.barrier.wait()
         self._writer.check_current()
-        group = self._group = self._group or self._resumed_group()
-        await self._end_early(group)
-        await group.advance()
-        if group.is_done:
-            await self._finish(group)
-        elif self._has_news() and (group.is_held or monotonic() >= self._save_after):
-            await self._writer.save(self._with_progress)
-            self._save_after = monotonic() + len(group.services) / _SAVED_PER_SECOND
+        shell = self._shell = self._shell or self._load()
+        await shell.advance()
+        if shell.states.is_done:
+            await self._finish(shell)
+        elif await self._writer.save(self._with_progress, shell.states.timers):
+            return max(REST_SECONDS, len(shell.rollout.steps) / _SAVED_PER_SECOND)
+        return POLL_SECONDS if shell.states.is_held else REST_SECONDS
 
-    async def _end_early(self, group: ServiceGroup) -> None:
-        """Complete the last updates together. While any other step is open, they can wait."""
-        view, self._early_end = self._memory, None
-        services, ends = list[Service](), list[datetime]()
-        for name in (name for name, one in group.services.items() if not one.progress.done):
-            service = view.service_named(name)
-            end = earliest_end(view, service) if service is not None else None
-            # Only a running rollout notes which values have failed.
-            if service is None or end is None or self._rollout.is_of_settings:
-                return
-            services.append(service)
-            ends.append(end)
-        self._early_end = max(ends, default=None)
-        if self._early_end is not None and self._early_end <= self._clock.now():
-            for service in services:
-                await self._writer.complete_early(service)
-
-    def _has_news(self) -> bool:
-        stored = self._writer.stored()
-        return stored is not None and self._with_progress(stored) != stored
-
-    def _resumed_group(self) -> ServiceGroup:
-        view, writer, sealer = self._memory, self._writer, self._operations.sealer
-        rollout = writer.stored() or self._rollout
-        gate = StoredCanaryGate(
-            self._operations, self._clock, self._ask_agent, rollout.app, rollout.uid
+    def _load(self) -> Shell:
+        operations, view, clock, writer = (
+            self._operations,
+            self._memory,
+            self._clock,
+            self._writer,
         )
-        timeout = timedelta(seconds=rollout.timeout)
-        resumed, services = list(resumed_steps(view, sealer, rollout, writer.version())), []
-        at_once = set[str]()
-        if rollout.is_rollback:
-            waiting = [step for step, state in resumed if state.phase is Phase.WAITING]
-            now, ids = self._clock.now(), self._operations.ids
-            sources = SourceHistory(view, sealer, read_history(view, rollout.app))
-            at_once = replaced_at_once(view, sources, waiting, now, ids)
-        for planned, state in resumed:
-            step = replace(planned, is_at_once=planned.spec.name in at_once)
-            service = ServiceRollout(step, view, writer, self._clock, timeout)
-            service.resume(state, gate, holds=rollout.services[step.spec.name].holds)
-            services.append(service)
-        return ServiceGroup(view, writer, self._clock, services)
+        stored = writer.stored() or self._rollout
+        rollout, states = load(
+            view,
+            operations.sealer,
+            stored,
+            writer.version(),
+            view.epoch,
+            clock.now(),
+            operations.ids,
+        )
+        gate = CanaryGate(operations, clock, self._ask_agent, stored.app, stored.uid)
+        return Shell(view, clock, writer, rollout, states, gate)
 
     def _with_progress(self, stored: AppRollout) -> AppRollout:
-        if (group := self._group) is None:
-            return stored
-        steps = {
-            name: replace(step, now=_to_store(step.now, group.services[name].state))
-            for name, step in stored.services.items()
-        }
-        notices = (notice for service in group.services.values() for notice in service.notices)
-        return replace(
-            stored,
-            services=steps,
-            notices=tuple(dict.fromkeys((*stored.notices, *notices))),
-            is_held=group.is_held,
-        )
+        return with_states(stored, self._shell.states) if self._shell else stored
 
-    async def _finish(self, group: ServiceGroup) -> None:
-        phases = {name: service.phase for name, service in group.services.items()}
+    async def _finish(self, shell: Shell) -> None:
+        phases = {name: state.phase for name, state in shell.states.services.items()}
         has_failed = Phase.FAILED in phases.values()
         steps = (self._writer.stored() or self._rollout).services.items()
         if deployed := {n for n, s in steps if s.resets_edits and phases[n] is Phase.SUCCEEDED}:
@@ -181,12 +133,12 @@ class Driver:
             await records.forget_edits(deployed, {name for name, s in steps if s.keeps_scale})
         # The admin who added a git source has agreed that its deploys turn the ingress on.
         with acting_as(SHOAL if is_from_git(caller := self._rollout.caller) else caller):
-            check = None if has_failed else await self._checked(group)
+            check = None if has_failed else await self._checked(shell)
 
         def ended(view: View, stored: AppRollout) -> AppRollout:
             stored = self._with_progress(stored)
             result = result_of(view, stored, self._writer.version())
-            result = replace(result, enabled_ingress=self._enabled_ingress)
+            result = replace(result, enabled_ingress=shell.states.timers.enabled_ingress)
             return check.applied_to(stored, result) if check else replace(stored, result=result)
 
         unanswered = frozenset(check.unanswered if check else ())
@@ -194,51 +146,52 @@ class Driver:
         await self._writer.finish(state, ended, unanswered, check.record if check else None)
         _log.info("deploy ended", app=self._rollout.app, state=state.value)
 
-    async def _checked(self, group: ServiceGroup) -> ResponseCheck:
+    async def _checked(self, shell: Shell) -> ResponseCheck:
         """Check that the services respond, and store the progress if that takes a while."""
-        await self._enable_ingress(group)
+        await self._enable_ingress(shell)
         writer = self._writer
-        check = ResponseCheck(self._operations, writer.stored() or self._rollout)
+        stored = writer.stored() or self._rollout
+        check = ResponseCheck(self._operations, self._clock, stored, shell.states.timers)
         try:
             async with asyncio.TaskGroup() as tasks:
-                work = check.run(writer.version().source, is_ingress_new=self._enabled_ingress)
-                running, saved = tasks.create_task(work, name="response check"), None
+                running = tasks.create_task(
+                    check.run(writer.version().source), name="response check"
+                )
                 await asyncio.wait([running], timeout=REST_SECONDS)
                 while not running.done():
                     await self._operations.barrier.wait()  # a partition fails probes too
                     writer.check_current()
-                    if saved != check.record:
-                        saved = check.record
-                        await writer.save(self._with_progress, saved)
-                    pause = max(POLL_SECONDS, len(group.services) / _SAVED_PER_SECOND)
+                    shell.states = replace(shell.states, timers=check.timers)
+                    await writer.save(self._with_progress, check.timers, check.record)
+                    pause = max(POLL_SECONDS, len(stored.services) / _SAVED_PER_SECOND)
                     await asyncio.wait([running], timeout=pause)
         except ExceptionGroup as errors:
             raise first_of(errors) from None
         return check
 
-    async def _enable_ingress(self, group: ServiceGroup) -> None:
+    async def _enable_ingress(self, shell: Shell) -> None:
         """Turn the ingress on for the cluster's first domain."""
-        email = (self._writer.stored() or self._rollout).ingress_email
-        steps = (service.step for service in group.services.values() if not service.is_removal)
+        email, before = (self._writer.stored() or self._rollout).ingress_email, shell.states
+        steps = (
+            step for step in shell.rollout.steps.values() if step.action is not Action.REMOVE
+        )
         if email is None or not any(DOMAIN_LABEL in step.spec.labels for step in steps):
             return
-        if self._enabled_ingress or not self._memory.all_keyed(IngressSettings):
-            try:
-                self._enabled_ingress = True  # it takes two writes, which a retry completes
+        if before.timers.enabled_ingress or not self._memory.all_keyed(IngressSettings):
+            try:  # it takes two writes, which a retry completes
+                shell.states = replace(
+                    before, timers=replace(before.timers, enabled_ingress=True)
+                )
                 await self._operations.ingress.turn_on(IngressSpec(email=email))
             except Unavailable:
                 raise
             except ClusterError as error:  # the check tries again, and reports this
-                self._enabled_ingress = False
+                shell.states = replace(
+                    before, timers=replace(before.timers, enabled_ingress=False)
+                )
                 _log.warning("ingress not enabled", app=self._rollout.app, reason=str(error))
 
     async def _stop(self, reason: str) -> None:
         result = stopped(self._rollout.app, reason)
         _log.info("deploy ended", app=self._rollout.app, summary=result.summary)
         await self._writer.save(lambda s: replace(self._with_progress(s), result=result))
-
-
-def _to_store(stored: StepState, current: StepState) -> StepState:
-    """Keep the stored state if only a detail has changed that needs no write."""
-    is_same = current.phase in _MOVING and replace(current, detail=stored.detail) == stored
-    return stored if is_same else current

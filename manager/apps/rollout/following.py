@@ -14,7 +14,7 @@ from manager.apps.rollout.check_events import send_check
 from manager.apps.rollout.local_cluster import LocalCluster
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS, ProgressLines, Send
 from manager.apps.rollout.results import stopped
-from manager.apps.rollout.service_rollout import progress_of, task_detail
+from manager.apps.rollout.wording import progress_of, task_detail
 from manager.apps.state.app_records import AppRecords
 from manager.apps.status.app import app_status
 from manager.apps.status.canaries import (

@@ -1,56 +1,54 @@
-"""Lets the members of a cluster replace their tasks one at a time.
-
-The turn is derived from the phases and the tasks, so a new leader needs no record of it.
-"""
+"""Lets the members of a cluster replace their tasks one at a time. Pure."""
 
 from collections.abc import Mapping, Sequence
-from datetime import datetime, timedelta
+from datetime import timedelta
+
+from msgspec.structs import replace
 
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.rollout.service_rollout import ServiceRollout
+from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
-from manager.apps.specs.service_watch import Trouble
 from manager.member_groups import groups_of_specs
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.unhealthy_members import record_of
 from manager.serving import is_on_down_node, is_unhealthy
 from manager.view import View
 from manager.volume_writers import has_started
-from shoal.common.clock import Clock
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
-from shoal.model.rollouts import AppRollout, Phase
+from shoal.model.rollouts import Phase, Trouble, TurnTimers
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
 
 PATIENCE = timedelta(seconds=60)
 """How long a member waits for one that is down, once nothing else is going on."""
-_UNDER_WAY = (Phase.REMOVING, Phase.WATCHING)
 _NAMED = 5
 
 
 class MemberTurns:
-    """The turns within one member group. Call `look` before each pass over the services.
+    """The turns within one member group, during one step.
 
     Members that the rollout creates take no part: they may need the others' new settings.
+    `is_busy`: some service of the rollout is under way.
 
     Attributes:
         down: the members that have nothing to lose, and so go first.
+        running: the other members.
         is_waiting: a member waits for another one that the rollout does not watch.
     """
 
     def __init__(
         self,
-        view: View,
-        clock: Clock,
+        at: Situation,
         members: Sequence[ServiceSpec],
-        services: Mapping[str, ServiceRollout],
+        services: Mapping[str, ServiceDecider],
+        *,
+        is_busy: bool,
     ) -> None:
-        self._view = view
-        self._clock = clock
+        self._at, self._view, self._is_busy = at, at.view, is_busy
         self._app = app_of(members[0].labels)
         self._keys = {spec.name: short_name(spec) for spec in members}
         self._steps = {name: services[name] for name in self._keys if name in services}
@@ -58,47 +56,45 @@ class MemberTurns:
             name for name in self._keys if name not in services or services[name].step.before
         ]
         self._majority = len(self._names) // 2 + 1
-        self._presences = Presences(view)
-        self._states: dict[str, Presence] = {}
-        stored = view.keyed(AppRollout, self._app)  # `shoal app restart` stores none
-        self._began_at = stored.created_at if stored and stored.is_running else clock.now()
-        self._ailing: list[str] = []
-        self._goes_together = False
-        self._blocked_since: datetime | None = None
-        self.down: list[str] = []
-        self.is_waiting = False
-        for service in self._steps.values():
-            service.has_turn = self._has_turn
-
-    def look(self, *, is_busy: bool) -> None:
-        """Read the members' states. `is_busy`: some service of the rollout is under way."""
-        now, found = self._clock.now(), map(self._view.service_named, self._names)
-        self._states = dict.fromkeys(self._names, Presence.DOWN) | {
-            service.spec.name: self._presences.of(service, now) for service in found if service
-        }
+        self.timers = at.states.timers.groups.get(members[0].name, TurnTimers())
+        self._states = self._presences()
         absent = [name for name, state in self._states.items() if state is Presence.DOWN]
         # Another member's turn may have cost them their quorum, so they still take turns.
         self._ailing = [name for name in absent if self._has_turned_unhealthy(name)]
         self.down = [name for name in absent if name not in self._ailing]
-        running = self._states.keys() - self.down
-        for name, service in self._steps.items():
-            service.running_peers = running if name in self.down else set()
+        self.running = self._states.keys() - self.down
         replaced = [name for name in self._under_way() if self._is_changed(name)]
         # The one member whose turn it is does not make its group a broken one.
-        counted = running.union(replaced if len(replaced) == 1 else ())
+        counted = self.running.union(replaced if len(replaced) == 1 else ())
         is_broken = len(self._names) > 2 and len(counted) < self._majority
-        self._goes_together = is_broken or (self._goes_together and bool(replaced))
+        self.timers = replace(
+            self.timers,
+            goes_together=is_broken or (self.timers.goes_together and bool(replaced)),
+            blocked_since=None if is_busy else self.timers.blocked_since,
+        )
         self.is_waiting = False
-        if is_busy:
-            self._blocked_since = None
 
-    def is_beside_busy_member(self, service: ServiceRollout) -> bool:
+    def _presences(self) -> dict[str, Presence]:
+        view, alarm = self._view, self._at.alarm
+        presences, ahead = Presences(view, self.timers.running_since), {}
+        states = dict.fromkeys(self._names, Presence.DOWN)
+        for service in filter(None, map(view.service_named, self._names)):
+            states[service.spec.name] = presences.of(service, alarm.now)
+            for task in view.tasks_of_service(service.id):
+                if (since := presences.since.get(task.id)) is not None:
+                    alarm.reached(since + joining_time(service.spec))
+                    if since < max(task.status.timestamp, task.created_at):
+                        ahead[task.id] = since
+        self.timers = replace(self.timers, running_since=ahead)
+        return states
+
+    def is_beside_busy_member(self, service: ServiceDecider) -> bool:
         name = service.step.spec.name
         return name in self._steps and any(other != name for other in self._under_way())
 
     def _under_way(self) -> list[str]:
         steps = self._steps
-        return [n for n in self._names if n in steps and steps[n].phase in _UNDER_WAY]
+        return [n for n in self._names if n in steps and steps[n].is_under_way]
 
     def _has_turned_unhealthy(self, name: str) -> bool:
         """Whether a member was healthy during the rollout, also under an earlier leader."""
@@ -110,22 +106,22 @@ class MemberTurns:
             for task in view.tasks_of_service(service.id)
             if task.wanted and task.status.state is TaskState.RUNNING and is_unhealthy(task)
         )
-        return any(r is None or r.created_at > self._began_at for r in records)
+        return any(r is None or r.created_at > self._at.rollout.began_at for r in records)
 
     def _is_changed(self, name: str) -> bool:
         return name in self._steps and self._steps[name].step.action is not Action.KEEP
 
-    def _has_turn(self, service: ServiceRollout) -> bool:
+    def has_turn(self, service: ServiceDecider) -> bool:
         """Whether a service may be written now. If not, it shows why, or is given up."""
         step = service.step
         stops = step.action is Action.RECREATE or step.replaces_tasks
-        if not stops or step.spec.name in self.down:
+        if not stops or step.spec.name in self.down or step.spec.name not in self._steps:
             return True
         for name, other in self._steps.items():
             if other.failure is not None and self._is_changed(name):
                 self._skip(service, other)
                 return False
-        if self._goes_together:
+        if self.timers.goes_together:
             return True
         others = [name for name in self._names if name != step.spec.name]
         if busy := [name for name in self._under_way() if name in others]:
@@ -150,15 +146,17 @@ class MemberTurns:
         updated = (name for name in self.down if self._is_changed(name))
         return [name for name in updated if self._steps[name].phase is Phase.SUCCEEDED]
 
-    def _wait(self, service: ServiceRollout, names: Sequence[str], what: str) -> None:
+    def _wait(self, service: ServiceDecider, names: Sequence[str], what: str) -> None:
         why = "members are updated one at a time"
         service.show("Waiting", f"for {self._listed(names)} to {what}: {why}")
 
-    def _give_up_in_time(self, service: ServiceRollout, needed: Sequence[str]) -> None:
-        now = self._clock.now()
-        self._blocked_since = self._blocked_since or now
-        limit = (service.timeout or PATIENCE) + joining_time(service.step.spec)
-        if now - self._blocked_since < limit:
+    def _give_up_in_time(self, service: ServiceDecider, needed: Sequence[str]) -> None:
+        if self._is_busy:
+            return
+        since = self.timers.blocked_since or self._at.alarm.now
+        self.timers = replace(self.timers, blocked_since=since)
+        limit = (self._at.rollout.timeout or PATIENCE) + joining_time(service.step.spec)
+        if not self._at.alarm.expired(since, limit):
             return
         names, verb = self._listed(needed), "is" if len(needed) == 1 else "are"
         service.fail(
@@ -169,19 +167,19 @@ class MemberTurns:
             )
         )
 
-    def _skip(self, service: ServiceRollout, failed: ServiceRollout) -> None:
+    def _skip(self, service: ServiceDecider, failed: ServiceDecider) -> None:
         service.skip(f"member {failed.name} has failed, and the cluster needs the others")
         if failed.failure is None or not failed.failure.task_id:
             return
         task = self._view.task(TaskID(failed.failure.task_id))
         if not failed.failure.node or (task and is_on_down_node(self._view, task)):
-            service.notices.append(
+            self._at.notices.append(
                 f"members are updated one at a time, and {failed.name} has no node. Bring it"
                 " back and try again. To accept an outage instead, first run"
                 f" `{self._stop_command()}`"
             )
         elif task and has_started(task) and _has_new_image(task, failed.step):
-            service.notices.append(
+            self._at.notices.append(
                 "members are updated one at a time. If the new version cannot run beside the"
                 f" old one, run `{self._stop_command()}` and try again: the cluster is down"
                 " meanwhile"
@@ -202,18 +200,15 @@ def _has_new_image(task: Task, step: ServiceStep) -> bool:
     return image_of(step.before.spec) != image_of(step.spec)
 
 
-def member_turns(
-    view: View, clock: Clock, services: Mapping[str, ServiceRollout]
-) -> list[MemberTurns]:
-    """Return the turns of each member group that the app has after the rollout."""
-    steps = [service.step for service in services.values()]
-    if not any(step.before and step.action is not Action.KEEP for step in steps):
+def member_groups(view: View, steps: Mapping[str, ServiceStep]) -> list[list[ServiceSpec]]:
+    """Return the members of each group that the app has after these steps."""
+    changed = [s for s in steps.values() if s.before and s.action is not Action.KEEP]
+    if not changed:
         return []
-    present = view.services_of_app(app_of(steps[0].spec.labels))
-    specs = [service.spec for service in present if service.spec.name not in services]
-    specs += [step.spec for step in steps if step.action is not Action.REMOVE]
+    present = view.services_of_app(app_of(changed[0].spec.labels))
+    specs = [service.spec for service in present if service.spec.name not in steps]
+    specs += [step.spec for step in steps.values() if step.action is not Action.REMOVE]
     by_name = {spec.name: spec for spec in specs}
     return [
-        MemberTurns(view, clock, [by_name[name] for name in group.services], services)
-        for group in groups_of_specs(view, specs)
+        [by_name[name] for name in group.services] for group in groups_of_specs(view, specs)
     ]

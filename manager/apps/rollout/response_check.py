@@ -1,19 +1,22 @@
 """The last step of a stored rollout: checks that its services respond."""
 
 from collections.abc import Iterable, Mapping
+from datetime import timedelta
 
 from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.plan.steps import Action
 from manager.apps.rollout.local_cluster import LocalCluster
+from manager.apps.specs.alarm import Alarm
 from manager.apps.status.app import service_status
 from manager.control.operations import Operations
 from manager.ingress.status import ingress_status
 from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.serving import is_down
 from manager.view import View
-from shoal.common.deploy_checks.answers import failed_probes
+from shoal.common.clock import Clock
+from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, failed_probes
 from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.common.deploy_checks.verification import (
     await_answers,
@@ -29,7 +32,14 @@ from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.routes import urls_of
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutResult, StepState
+from shoal.model.rollouts import (
+    AppRollout,
+    Phase,
+    RolloutCheck,
+    RolloutResult,
+    RolloutTimers,
+    StepState,
+)
 
 DOMAIN_SECONDS = 30
 """How long a new domain may take to respond; its service is running already."""
@@ -56,13 +66,18 @@ class ResponseCheck(LocalCluster):
     """One attempt at the check. It waits for no certificate, since none changes the verdict.
 
     Attributes:
+        timers: the rollout's, with the time of the first probe.
         unanswered: the failures of the services that do not respond, by full name.
         obstacle: why the check has failed through no fault of the version.
     """
 
-    def __init__(self, operations: Operations, rollout: AppRollout) -> None:
+    def __init__(
+        self, operations: Operations, clock: Clock, rollout: AppRollout, timers: RolloutTimers
+    ) -> None:
         super().__init__(operations)
+        self._clock = clock
         self._rollout = rollout
+        self.timers = timers
         view = self._view
         names = (n for n, step in rollout.services.items() if step.action != Action.REMOVE)
         services = list(filter(None, map(view.service_named, sorted(names))))
@@ -92,17 +107,30 @@ class ResponseCheck(LocalCluster):
             answers=tuple(self._answers.lines.values()),
         )
 
-    async def run(self, source: str, *, is_ingress_new: bool) -> None:
+    async def run(self, source: str) -> None:
         """Check a version of this `source`. Start a new attempt after `Unavailable`."""
-        seconds = self._rollout.timeout or (DOMAIN_SECONDS if source == SHOAL_DOMAIN else 0)
+        seconds = self._rollout.timeout or (
+            DOMAIN_SECONDS if source == SHOAL_DOMAIN else DEFAULT_SECONDS
+        )
         try:
-            problems = await self._prepare(is_new=is_ingress_new or self._was_starting_ingress)
+            problems = await self._prepare(
+                is_new=self.timers.enabled_ingress or self._was_starting_ingress
+            )
         except Unavailable:
             raise
         except ClusterError as error:
             self.obstacle = str(error)
             return
-        failures = await await_answers(self, self._statuses, self._answers, seconds, problems)
+        now = self._clock.now()
+        since = self.timers.checked_since or now
+        self.timers = replace(self.timers, checked_since=since)
+        end = Alarm(self._view, now, self.timers.taken_over_at).end_of(
+            since, timedelta(seconds=seconds)
+        )
+        waited = seconds - (end - now).total_seconds()
+        failures = await await_answers(
+            self, self._statuses, self._answers, seconds, problems, waited
+        )
         for failure in failures:
             service = self._services[failure.service]
             if excuse := _excuse(self._view, service):

@@ -13,12 +13,11 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from manager.apps.plan.planner import service_change
-from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.plan.steps import Action, ServiceStep, refreshed
 from manager.apps.rollout.arrivals import arriving
 from manager.apps.rollout.early_end import completed_early
 from manager.apps.rollout.scaling import overriding, scaled_rollout, still_updating, was_written
 from manager.apps.rollout.service_stops import starting, stopping
-from manager.apps.specs.service_specs import with_force_update
 from manager.apps.state.app_records import AppRecords
 from manager.apps.volumes.volume_removal import keeping_anonymous_volumes
 from manager.control.credentials import registry_auth_of, seal_registry_auth
@@ -44,7 +43,7 @@ from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.lifecycle import ServiceStop
-from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
@@ -81,20 +80,8 @@ class ServiceWriter:
             if is_stopped(self._memory, service) and service.spec.name not in self._stopped:
                 raise Conflict(f"service {short_name(service.spec)} was stopped meanwhile")
 
-    def refreshed(self, step: ServiceStep) -> ServiceStep:
-        """Return an unwritten step with the scaling and the restarts since it was planned."""
-        present = self._memory.service_named(step.spec.name)
-        if present is None or step.action is Action.REMOVE:
-            return step
-        if step.action is Action.KEEP and is_same_spec(step.spec, present.spec):
-            return replace(step, spec=present.spec)
-        restarts = max(spec.task_template.force_update for spec in (step.spec, present.spec))
-        scaled = with_scale_of(step.spec, self._wanted_scale(step, present))
-        return replace(step, spec=with_force_update(scaled, restarts))
-
-    def _wanted_scale(self, step: ServiceStep, present: Service) -> ServiceSpec:
-        del step
-        return present.spec
+    def _refreshed(self, step: ServiceStep) -> ServiceSpec:
+        return refreshed(self._memory, step, {}).spec
 
     def _check_not_overridden(self, step: ServiceStep, present: Service) -> None:
         """Raise if writing the step would revert what a client has changed since its plan."""
@@ -128,9 +115,7 @@ class ServiceWriter:
             if present is None or step.action is not Action.KEEP:
                 if present is not None:
                     self._check_not_overridden(step, present)
-                changed = service_change(
-                    view, self.refreshed(step).spec, now, self._operations.ids
-                )
+                changed = service_change(view, self._refreshed(step), now, self._operations.ids)
             if changed and present and step.is_at_once and not is_stopped(view, present):
                 begun = UpdateStatus(
                     state=UpdateState.UPDATING, started_at=now, message=AT_ONCE
@@ -278,7 +263,7 @@ class StartWriter(ServiceWriter):
                 raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
             self._check_not_overridden(step, service)
             if step.action is Action.UPDATE:
-                request = ServiceUpdate(spec=self.refreshed(step).spec, version=service.version)
+                request = ServiceUpdate(spec=self._refreshed(step), version=service.version)
                 restarted = changed_service(view, service, request, now)
                 if was_written(view, service):  # the rollout may yet need its old spec
                     restarted = replace(

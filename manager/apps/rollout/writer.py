@@ -1,12 +1,12 @@
 """The store writes of one stored rollout. They fail once another request has overruled it."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from datetime import datetime
 
 from msgspec.structs import replace
 from typing_extensions import override
 
-from manager.apps.plan.steps import ServiceStep
+from manager.apps.plan.steps import ServiceStep, refreshed
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history_store import history_changes
 from manager.apps.records.journal_outcomes import with_outcomes
@@ -26,8 +26,8 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, Unavailable
-from shoal.model.objects import Service
-from shoal.model.rollouts import AppRollout, Phase, RolloutCheck
+from shoal.model.objects import KeyedObject, Service
+from shoal.model.rollouts import AppRollout, Phase, RolloutCheck, RolloutTimers
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -83,9 +83,9 @@ class RolloutWriter(ServiceWriter):
         return journaled(self._memory, before, after, now, rollout=self._rollout)
 
     @override
-    def _wanted_scale(self, step: ServiceStep, present: Service) -> ServiceSpec:
+    def _refreshed(self, step: ServiceStep) -> ServiceSpec:
         specs = self.version().services if self._rollout.is_last_version else {}
-        return specs.get(step.spec.name, present.spec)
+        return refreshed(self._memory, step, specs).spec
 
     @override
     def _check_not_overridden(self, step: ServiceStep, present: Service) -> None:
@@ -114,21 +114,39 @@ class RolloutWriter(ServiceWriter):
         return replace(group, unchanged_objects=guards)
 
     async def save(
-        self, changed: Callable[[AppRollout], AppRollout], check: RolloutCheck | None = None
-    ) -> None:
-        """Rewrite the record, even if the rollout was overruled. It goes with its app."""
+        self,
+        changed: Callable[[AppRollout], AppRollout],
+        timers: RolloutTimers | None = None,
+        check: RolloutCheck | None = None,
+    ) -> bool:
+        """Store what is new, even if the rollout was overruled; return whether anything was."""
 
-        def decide() -> tuple[Group, None]:
+        def changes(stored: AppRollout) -> Iterator[Change]:
+            view, rollout = self._memory, changed(stored)
+            if rollout != stored:
+                yield from self._updates(rollout)
+            if timers is not None and self._is_new(timers):
+                yield put(view, timers)
+            if check is not None and self._is_new(check):
+                yield from self._checking(rollout, check)
+
+        def decide() -> tuple[Group, bool]:
             self._check_in_charge()
-            changes: tuple[Change, ...] = ()
-            if (stored := self.stored()) is not None:
-                is_removed = not stored_versions(self._memory, self._app)
-                changes = (Delete(stored) if is_removed else self._update(changed(stored)),)
-                if check is not None and not is_removed:
-                    changes += self._checking(changed(stored), check)
-            return Group(changes, f"deploy of {self._app}"), None
+            if (stored := self.stored()) is None:
+                return Group(()), False
+            is_removed = not stored_versions(self._memory, self._app)  # it goes with its app
+            news = (Delete(stored),) if is_removed else tuple(changes(stored))
+            return Group(news, f"deploy of {self._app}", unchanged_objects=(stored.id,)), bool(
+                news
+            )
 
-        await uninterrupted(self._operations.writer.write(decide))
+        return decide()[1] and await uninterrupted(self._operations.writer.write(decide))
+
+    def _is_new(self, record: KeyedObject) -> bool:
+        stored = self._memory.keyed(type(record), self._app)
+        return stored is None or replace(stored, version=0, guard=0) != replace(
+            record, version=0, guard=0
+        )
 
     def _checking(self, rollout: AppRollout, check: RolloutCheck) -> tuple[Change, ...]:
         """A spec counts as silent at once, because another request may cut the check short."""
@@ -159,7 +177,7 @@ class RolloutWriter(ServiceWriter):
             after = Draft(self._memory)
             after.apply(changes)
             if (stored := self.stored()) is not None:
-                changes.append(self._update(ended(after, stored)))
+                changes += self._updates(ended(after, stored))
             if check is not None:
                 changes.append(put(self._memory, replace(check, is_done=True)))
             return Group(tuple(changes), f"deploy of {self._app}")
@@ -183,7 +201,9 @@ class RolloutWriter(ServiceWriter):
         history = with_rollout_judged(view, self._operations.sealer, history, rollout)
         return *marks, *history_changes(view, history)
 
-    def _update(self, rollout: AppRollout) -> Change:
+    def _updates(self, rollout: AppRollout) -> Iterator[Change]:
         if not rollout.is_running:
             rollout = replace(rollout, sealed=b"", is_held=False)
-        return Update(replace(rollout, updated_at=self._clock.now()))
+            if (timers := self._memory.keyed(RolloutTimers, self._app)) is not None:
+                yield Delete(timers)
+        yield Update(replace(rollout, updated_at=self._clock.now()))

@@ -1,5 +1,6 @@
 """Decides whether the member of a cluster counts towards its majority. Pure."""
 
+from collections.abc import Mapping
 from datetime import datetime, timedelta
 from enum import Enum, auto
 
@@ -39,9 +40,9 @@ def joining_time(spec: ServiceSpec) -> timedelta:
 class Presences:
     """Remembers since when tasks run, because their hosts' clocks may be ahead."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, since: Mapping[TaskID, datetime] | None = None) -> None:
         self._view = view
-        self._since: dict[TaskID, datetime] = {}
+        self.since = dict(since or {})
 
     def of(self, service: Service, now: datetime) -> Presence:
         view, found = self._view, Presence.DOWN
@@ -49,7 +50,7 @@ class Presences:
             if not gets_requests(view, task):
                 continue
             reported = max(task.status.timestamp, task.created_at)
-            since = self._since.setdefault(task.id, min(reported, now))
+            since = self.since.setdefault(task.id, min(reported, now))
             if now >= since + joining_time(service.spec):
                 return Presence.UP
             earlier = view.task(task.replaces) if task.replaces is not None else None

@@ -1,14 +1,17 @@
 """Decides whether a service is running, has failed, or needs more time. Pure.
 
-The orchestrators retry forever, but a deploy must finish. Timeouts are kept only in memory, so
-a new leader resets them.
+The orchestrators retry forever, but a deploy must finish. The caller keeps the `Watch`.
 """
 
 from collections import Counter
+from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
+from typing import NamedTuple
+from zlib import crc32
 
-import msgspec
+from msgspec.structs import replace
 
+from manager.apps.specs.alarm import Alarm
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.readiness import (
     CRASHES,
@@ -36,20 +39,20 @@ from manager.serving import is_unhealthy
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.stop_times import stop_time
 from manager.view import View
-from manager.volume_writers import awaits_grace_period
+from manager.volume_writers import grace_period_end
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule
-from shoal.model.ids import NetworkID, TaskID
+from shoal.model.ids import NetworkID
 from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
-from shoal.model.replication.records import Phase
+from shoal.model.replication.records import Phase, VolumeRecord
 from shoal.model.replication.reports import CopyState
+from shoal.model.rollouts import Trouble, Watch
 from shoal.model.run_options import run_options
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
 
-"""This many exits in one slot are a crash loop. Fewer are common while a database starts."""
 NO_ROOM_WAIT = timedelta(seconds=15)
 ERROR_WAIT = timedelta(seconds=60)
 """How long an agent may keep retrying, such as during a registry outage."""
@@ -64,201 +67,248 @@ SETUP_WAIT = timedelta(seconds=60)
 """How long a likely job gets to exit. After the deploy, it would be restarted instead."""
 HOOK_WAIT = timedelta(minutes=10)
 """Extra time beyond the update deadline for hooks, which have no timeout of their own."""
+NOTE_INTERVAL = timedelta(seconds=5)
+"""Progress enters a `Watch` at most this often, since each change of it is a store write."""
+_EXITED = (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
 
 
-class Trouble(msgspec.Struct, frozen=True):
-    """Why a service has failed, and the task that shows it."""
+class Look(NamedTuple):
+    """`is_settled`: all tasks have completed, or have run for the update's monitor period."""
 
-    message: str
-    task: Task | None = None
+    watch: Watch
+    tasks: Readiness
+    is_settled: bool
 
 
-class ServiceWatch:
-    """Monitors one service's rollout of one spec. `look` refreshes the attributes.
+def new_watch(view: View, service: Service, now: datetime, before: int | None = None) -> Watch:
+    """Begin to watch a service. A late watch gets the `spec_version` `before` the write."""
+    last = service.spec_version if before is None else before
+    tasks = [task for task in view.tasks_of_service(service.id) if task.spec_version <= last]
+    exited = (task for task in tasks if task.status.state in _EXITED)
+    stop_times = (stop_time(view, task.service_spec) for task in tasks if not task.ended)
+    return Watch(
+        old=tuple(t.id for t in exited if t.job_iteration is None or t.status.err),
+        stop_time=max(stop_times, default=timedelta()),
+        progress_at=now,
+        noted_at=now,
+    )
 
-    Attributes:
-        is_settled: all tasks have completed, or have run for the update's monitor period.
+
+def look_at(
+    view: View,
+    service: Service,
+    watch: Watch,
+    alarm: Alarm,
+    timeout: timedelta,
+    *,
+    awaits_owner: bool = False,
+    room_is_coming: bool = False,
+) -> Look:
+    """Evaluate the service's current state.
+
+    The timeout is paused while a sidecar `awaits_owner`, and while a task lacks memory or an
+    IP address that other updates will free (`room_is_coming`).
     """
-
-    def __init__(self, view: View, service: Service, now: datetime, timeout: timedelta) -> None:
-        self._timeout = timeout
-        self._old = {task.id for task in view.tasks_of_service(service.id) if task.ended}
-        self._old_stop_time = max(
-            (
-                stop_time(view, task.service_spec)
-                for task in view.tasks_of_service(service.id)
-                if not task.ended
-            ),
-            default=timedelta(),
+    tasks, now = readiness_of(view, service), alarm.now
+    known = {*watch.old, *(task for task, _ in watch.crashes)}
+    if crashed := [task for task in tasks.crashed if task.id not in known]:
+        crashes = (*watch.crashes, *((task.id, str(slot_key_of(task))) for task in crashed))
+        watch = replace(
+            watch, crashes=crashes, suspect=blaming(view, crashed[-1]), ready_at=None
         )
-        self._crashed: dict[TaskID, Task] = {}
-        self._seen: set[tuple[object, TaskState, str, ClosedPort | None]] = set()
-        self._progress_at = now
-        self._copying_since: datetime | None = None
-        self._running_since: dict[TaskID, datetime] = {}
-        self.tasks: Readiness = readiness_of(view, service)
-        self.is_settled = False
-        self.trouble: Trouble | None = None
-
-    def look(
-        self, view: View, service: Service, now: datetime, *, room_is_coming: bool = False
-    ) -> None:
-        """Evaluate the service's current state.
-
-        With `room_is_coming`, other updates will free memory or IP addresses, so time spent
-        waiting for them is not counted.
-        """
-        self.tasks = tasks = readiness_of(view, service)
-        self._crashed |= {task.id: task for task in tasks.crashed if task.id not in self._old}
-        states = {
-            (slot_key_of(task), task.status.state, task.status.message, port)
-            for task in (*tasks.running, *tasks.coming, *tasks.completed)
-            if (port := closed_port_of(task.status.err)) or not task.status.err
-        }
-        if not states <= self._seen:
-            self._seen |= states
-            self._progress_at = now
-        blocked = tasks.blocked
-        if (
+    blocked = tasks.blocked
+    copies = _busy_copies(view, blocked) if blocked else []
+    is_ahead = any(_reported(task) > now for task in tasks.running)
+    ready_at = watch.ready_at or (now if is_ahead else None)
+    watch = replace(
+        watch,
+        ready_at=ready_at if tasks.is_ready else None,
+        copying_since=(watch.copying_since or now) if copies else None,
+    )
+    if _is_settled(view, service, tasks, watch, alarm, timeout):
+        return Look(replace(watch, trouble=None), tasks, is_settled=True)
+    is_paused = (
+        awaits_owner
+        or (
             blocked
             and lacks_room(blocked)
             and (room_is_coming or awaits_candidate(view, blocked))
-        ):
-            self._progress_at = now
-        for task in tasks.running:  # its host's clock may be ahead or behind
-            reported = max(task.status.timestamp, task.created_at)
-            self._running_since.setdefault(task.id, min(reported, now))
-        monitor = self._monitor(view, service, now)
-        self.is_settled = bool(job_schedule(service.spec)) or (
-            tasks.is_ready
-            and update_state(service) not in (*IN_PROGRESS, *PAUSED)
-            and all(now >= self._running_since[task.id] + monitor for task in tasks.running)
         )
-        if not self.is_settled:
-            self.trouble = self._failure(view, service) or self._stall(view, service, now)
+        or (not timeout and _is_excused(view, tasks, watch, alarm))
+    )
+    since = None if is_paused else min(watch.progress_at or now, now)
+    watch = _with_progress(view, tasks, replace(watch, progress_at=since), alarm, timeout)
+    trouble = _failure(view, service, tasks, watch) or _stall(
+        view, service, tasks, watch, alarm, timeout
+    )
+    return Look(replace(watch, trouble=trouble), tasks, is_settled=False)
 
-    def _monitor(self, view: View, service: Service, now: datetime) -> timedelta:
-        rule = update_rule(service.spec)
-        if is_completed_early(service):
-            return timedelta()
-        if not one_shots.is_likely(view, service, now):
-            return rule.monitor
-        return max(rule.monitor, min(SETUP_WAIT, self._timeout or rule.deadline))
 
-    def node_faults(self, view: View) -> dict[str, str]:
-        """Return why nodes could not start tasks during this rollout, by node name."""
-        return {
-            node.name: start_error(task)
-            for task in self.tasks.retried
-            if task.id not in self._old and task.node_id and (node := view.node(task.node_id))
-        }
+def blaming(view: View, task: Task, message: str = "") -> Trouble:
+    """Return the trouble that a task shows. It outlasts the task."""
+    is_placed = task.status.state > TaskState.PENDING
+    node = view.node(task.node_id) if task.node_id and is_placed else None
+    return Trouble(message or trouble_of(task), task.id, task.name, node.name if node else "")
 
-    def restart_clock(self, now: datetime) -> None:
-        """Reset the timeout, because the tasks were waiting for another service."""
-        self._progress_at = now
 
-    def cause(self, view: View, service: Service) -> Trouble:
-        """Explain why the updater paused or rolled back the update."""
-        ended = [
-            task
-            for task in view.tasks_of_service(service.id)
-            if task.id not in self._old
-            and task.status.state in (TaskState.FAILED, TaskState.REJECTED, TaskState.COMPLETE)
-            and not is_blamed_on_node(view, task)
-        ]
-        ended += filter(is_unhealthy, view.tasks_of_service(service.id))
-        suspects = ended or list(self._crashed.values()) or self.tasks.coming
-        if not suspects:
-            return Trouble("its update was stopped")
-        task = max(suspects, key=creation_order)
-        return Trouble(trouble_of(task), task)
+def cause_of(
+    view: View, service: Service, watch: Watch, coming: Sequence[Task] = ()
+) -> Trouble:
+    """Explain why the updater paused or rolled back the update."""
+    ended = [
+        task
+        for task in view.tasks_of_service(service.id)
+        if task.id not in watch.old
+        and task.status.state in _EXITED
+        and not is_blamed_on_node(view, task)
+    ]
+    ended += filter(is_unhealthy, view.tasks_of_service(service.id))
+    if suspects := ended or (() if watch.crashes else coming):
+        return blaming(view, max(suspects, key=creation_order))
+    return watch.suspect or Trouble("its update was stopped")
 
-    def _failure(self, view: View, service: Service) -> Trouble | None:
-        if update_state(service) in PAUSED:
-            return self.cause(view, service)
-        if self.tasks.given_up:
-            return Trouble(trouble_of(self.tasks.given_up[0]), self.tasks.given_up[0])
-        ends = Counter(slot_key_of(task) for task in self._crashed.values())
-        for task in reversed(self._crashed.values()):
-            if (count := ends[slot_key_of(task)]) >= CRASHES:
-                return Trouble(f"{trouble_of(task)} ({count} times)", task)
+
+def node_faults(view: View, look: Look) -> dict[str, str]:
+    """Return why nodes could not start tasks during the watch, by node name."""
+    return {
+        node.name: start_error(task)
+        for task in look.tasks.retried
+        if task.id not in look.watch.old and task.node_id and (node := view.node(task.node_id))
+    }
+
+
+def _is_settled(
+    view: View,
+    service: Service,
+    tasks: Readiness,
+    watch: Watch,
+    alarm: Alarm,
+    timeout: timedelta,
+) -> bool:
+    if job_schedule(service.spec):
+        return True
+    if not tasks.is_ready or update_state(service) in (*IN_PROGRESS, *PAUSED):
+        return False
+    rule = update_rule(service.spec)
+    monitor = rule.monitor
+    if is_completed_early(service):
+        monitor = timedelta()
+    elif one_shots.is_likely(view, service, alarm.now):
+        monitor = max(monitor, min(SETUP_WAIT, timeout or rule.deadline))
+    starts = (min(_reported(task), watch.ready_at or alarm.now) for task in tasks.running)
+    return not tasks.running or alarm.reached(max(starts) + monitor)
+
+
+def _reported(task: Task) -> datetime:
+    """Return when a task reached its state. Its node's clock may be ahead or behind."""
+    return max(task.status.timestamp, task.created_at)
+
+
+def _with_progress(
+    view: View, tasks: Readiness, watch: Watch, alarm: Alarm, timeout: timedelta
+) -> Watch:
+    """Note the tasks that have reached a state for the first time in their slots."""
+    states = {crc32(state.encode()): task for task in tasks.coming for state in _states(task)}
+    moved = [states[state] for state in states.keys() - watch.seen]
+    moved += (*tasks.running, *tasks.completed) if tasks.ready > watch.ready else ()
+    suspect = watch.suspect
+    if not watch.crashes:
+        suspect = blaming(view, max(tasks.coming, key=creation_order)) if tasks.coming else None
+    now, interval = alarm.now, min(NOTE_INTERVAL, timeout / 4 or NOTE_INTERVAL)
+    last = min(watch.noted_at, watch.progress_at or now) if moved else watch.noted_at
+    if not ((moved or suspect != watch.suspect) and alarm.reached(last + interval)):
+        return watch
+    if moved and watch.progress_at is not None:
+        reported = max(watch.progress_at, now - interval, *map(_reported, moved))
+        watch = replace(watch, progress_at=min(reported, now))
+    kept = 4 * max(tasks.desired, len(states))  # each figure of a pull is a state
+    seen = (*(state for state in watch.seen if state not in states), *states)[-kept:]
+    ready = max(tasks.ready, watch.ready)
+    return replace(watch, ready=ready, seen=seen, suspect=suspect, noted_at=now)
+
+
+def _states(task: Task) -> Iterator[str]:
+    """Yield what counts as progress: a slot's first task, and each state without an error."""
+    yield (slot := str(slot_key_of(task)))
+    if (port := closed_port_of(task.status.err)) or not task.status.err:
+        yield f"{slot} {task.status.state} {task.status.message} {port}"
+
+
+def _failure(view: View, service: Service, tasks: Readiness, watch: Watch) -> Trouble | None:
+    if update_state(service) in PAUSED:
+        return cause_of(view, service, watch, tasks.coming)
+    if tasks.given_up:
+        return blaming(view, tasks.given_up[0])
+    ends = Counter(slot for _, slot in watch.crashes)
+    for identity, slot in reversed(watch.crashes):
+        if ends[slot] >= CRASHES and (task := view.task(identity)):
+            return blaming(view, task, f"{trouble_of(task)} ({ends[slot]} times)")
+    return None
+
+
+def _stall(
+    view: View,
+    service: Service,
+    tasks: Readiness,
+    watch: Watch,
+    alarm: Alarm,
+    timeout: timedelta,
+) -> Trouble | None:
+    if (since := watch.progress_at) is None:
         return None
-
-    def _stall(self, view: View, service: Service, now: datetime) -> Trouble | None:
-        waited = now - self._progress_at - view.stalled_since(self._progress_at)
-        blocked = self.tasks.blocked
-        if not self._timeout and self._awaits_reboot(view):
-            self._progress_at = now  # the node returns, or counts as lost
+    if tasks.lacks_nodes:
+        return Trouble(NO_NODE) if alarm.expired(since, timeout or NO_ROOM_WAIT) else None
+    if (blocked := tasks.blocked) is not None:
+        limit = timeout or _time_to_unblock(view, service, blocked)
+        return blaming(view, blocked) if alarm.expired(since, limit) else None
+    rule = update_rule(service.spec)
+    limit = timeout or rule.deadline + max(stop_time(view, service.spec), watch.stop_time)
+    limit += rule.delay + (rule.monitor if tasks.is_ready else timedelta())
+    # A health check has its own timeout, and a running job has none.
+    if not timeout and any(task.status.state >= TaskState.STARTING for task in tasks.coming):
+        starting = [task for task in tasks.coming if task.status.state is TaskState.STARTING]
+        has_hooks = starting and POST_START in run_options(service.spec.labels)
+        if not (has_hooks and alarm.expired(since, limit + HOOK_WAIT)):
             return None
-        if not self._timeout and any(
-            awaits_grace_period(view, task, now) for task in self.tasks.coming
-        ):
-            self._progress_at = now
-            return None
-        if self.tasks.lacks_nodes:
-            return Trouble(NO_NODE) if waited >= (self._timeout or NO_ROOM_WAIT) else None
-        if blocked is not None and blocked.status.err.startswith(HELD) and not self._timeout:
-            self._progress_at = now  # a restore is loading its data, and a hold always ends
-            return None
-        if (
-            blocked is not None
-            and not self._timeout
-            and self._awaits_copies(view, blocked, now)
-        ):
-            self._progress_at = now
-            return None
-        if blocked is not None:
-            limit = self._timeout or _time_to_unblock(view, service, blocked)
-            return Trouble(trouble_of(blocked), blocked) if waited >= limit else None
-        rule = update_rule(service.spec)
-        to_stop = max(stop_time(view, service.spec), self._old_stop_time)
-        limit = self._timeout or rule.deadline + to_stop
-        limit += rule.delay + (rule.monitor if self.tasks.is_ready else timedelta())
-        # A health check has its own timeout, and a running job has none.
-        is_busy = any(task.status.state >= TaskState.STARTING for task in self.tasks.coming)
-        if waited < limit:
-            return None
-        if is_busy and not self._timeout:
-            return self._hanging_hook(service) if waited >= limit + HOOK_WAIT else None
-        task = next(iter((*reversed(self._crashed.values()), *self.tasks.coming)), None)
-        why = f": {trouble_of(task)}" if task is not None else ""
-        return Trouble(f"no progress for {limit.total_seconds():.0f} s{why}", task)
-
-    def _awaits_reboot(self, view: View) -> bool:
-        if self.tasks.lacks_nodes:
-            return bool(view.all_keyed(NodeShutdown))
-        return self.tasks.blocked is not None and awaits_reboot(self.tasks.blocked)
-
-    def _awaits_copies(self, view: View, task: Task, now: datetime) -> bool:
-        """Whether the task's replicated volumes are still being created, converted or moved."""
-        is_pending = task.status.state is TaskState.PENDING
-        volumes = replicated(view, pinned_volumes(view, task)) if is_pending else []
-        records = (volume.record for volume in volumes)
-        busy = [
-            r for r in records if r.phase is not Phase.REPLICATED or r.successor is not None
-        ]
-        if not busy:
-            self._copying_since = None
-            return False
-        self._copying_since = self._copying_since or now
-        is_faulty = any(  # the leader tries other nodes first
-            is_down(view, node)
-            or ((copy := copy_on(view, node, record)) and copy.state is CopyState.FAILED)
-            for record in busy
-            for node in record.copies
-        )
-        waited = now - self._copying_since - view.stalled_since(self._copying_since)
-        return waited < (ERROR_WAIT if is_faulty else COPY_WAIT)
-
-    def _hanging_hook(self, service: Service) -> Trouble | None:
-        for task in self.tasks.coming if POST_START in run_options(service.spec.labels) else ():
-            if task.status.state is TaskState.STARTING:
-                return Trouble(
-                    "its post_start hooks have not ended, or it is not healthy yet; --timeout"
-                    " gives it more time",
-                    task,
-                )
+        why = "its post_start hooks have not ended, or it is not healthy yet"
+        return blaming(view, starting[0], f"{why}; --timeout gives it more time")
+    if not alarm.expired(since, limit):
         return None
+    message = f"no progress for {limit.total_seconds():.0f} s"
+    found = (
+        blaming(view, tasks.coming[0]) if tasks.coming and not watch.crashes else watch.suspect
+    )
+    return replace(found, message=f"{message}: {found.message}") if found else Trouble(message)
+
+
+def _is_excused(view: View, tasks: Readiness, watch: Watch, alarm: Alarm) -> bool:
+    """Whether the tasks wait for something that has a limit of its own."""
+    if tasks.lacks_nodes:
+        return bool(view.all_keyed(NodeShutdown))  # the node returns, or counts as lost
+    if any(not alarm.reached(grace_period_end(view, task)) for task in tasks.coming):
+        return True
+    if (blocked := tasks.blocked) is None:
+        return False
+    if awaits_reboot(blocked) or blocked.status.err.startswith(
+        HELD
+    ):  # a restore loads its data
+        return True
+    is_faulty = any(  # the leader tries other nodes first
+        is_down(view, node)
+        or ((copy := copy_on(view, node, record)) and copy.state is CopyState.FAILED)
+        for record in _busy_copies(view, blocked)
+        for node in record.copies
+    )
+    since, limit = watch.copying_since, ERROR_WAIT if is_faulty else COPY_WAIT
+    return since is not None and not alarm.expired(since, limit)
+
+
+def _busy_copies(view: View, task: Task) -> list[VolumeRecord]:
+    """Return the task's replicated volumes that are still being created, converted or moved."""
+    is_pending = task.status.state is TaskState.PENDING
+    volumes = replicated(view, pinned_volumes(view, task)) if is_pending else []
+    records = (volume.record for volume in volumes)
+    return [r for r in records if r.phase is not Phase.REPLICATED or r.successor is not None]
 
 
 def lacks_room(task: Task) -> bool:

@@ -15,10 +15,15 @@ _DOUBT_SECONDS = 10
 
 
 async def await_answer(
-    cluster: Cluster, service: ServiceStatus, seconds: float, display: Display
+    cluster: Cluster,
+    service: ServiceStatus,
+    seconds: float,
+    display: Display,
+    waited: float = 0,
 ) -> str:
-    """Wait up to `seconds` for a service to respond; return the failure or ""."""
-    began = last_failure = monotonic()
+    """Wait up to `seconds`, less those `waited` before; return the service's failure or ""."""
+    last_failure = monotonic()
+    began = last_failure - waited
     pace = Pace(longest=2.0)
     while True:
         probes = await cluster.probe(service)

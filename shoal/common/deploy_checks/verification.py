@@ -113,12 +113,13 @@ async def await_answers(
     display: Display,
     timeout: int,
     problems: Mapping[str, str],
+    waited: float = 0,
 ) -> tuple[ServiceFailure, ...]:
     """Probe the running services together; return failures of those that do not respond."""
     async with asyncio.TaskGroup() as group:
         waits = {
             service.name: group.create_task(
-                await_answer(cluster, service, timeout or DEFAULT_SECONDS, display),
+                await_answer(cluster, service, timeout or DEFAULT_SECONDS, display, waited),
                 name=service.name,
             )
             for service in services

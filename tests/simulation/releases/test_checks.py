@@ -4,8 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.apps.rollout.canary.gate import StoredCanaryGate
-from manager.apps.rollout.canary.standing import CanaryStage, CanaryStanding
+from manager.apps.rollout.canary import standing
 from manager.apps.rollout.controller import Rollouts
 from manager.autoscaling.policy import Policy, Scaling
 from shoal.model.changes import NOTHING
@@ -33,8 +32,7 @@ def test_candidate_that_is_left_behind_is_detected():
 
 
 def test_update_before_the_canary_has_passed_is_detected(monkeypatch):
-    passed = CanaryStanding(stage=CanaryStage.PASSED)
-    monkeypatch.setattr(StoredCanaryGate, "_standing", lambda *_: passed)
+    monkeypatch.setattr(standing, "_standing", lambda *_: standing.Standing())
     with pytest.raises(AssertionError, match="whose canary has not passed"):
         play(supersede_a_hold)
 

@@ -17,24 +17,34 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent
 from manager.apps.rollout.canary.room import is_in_the_way
 from manager.apps.rollout.canary.task_output import failed_task
-from manager.apps.specs.service_watch import ServiceWatch, Trouble, awaits_candidate, lacks_room
+from manager.apps.specs.alarm import Alarm
+from manager.apps.specs.service_watch import (
+    Look,
+    awaits_candidate,
+    blaming,
+    lacks_room,
+    look_at,
+    new_watch,
+)
 from manager.apps.status.canaries import uncounted_nodes, watched_of
 from manager.control.operations import Operations
 from manager.controller_runner import Jobs
 from manager.orchestration.judge.readings import ProbeRound, Reading
 from manager.orchestration.judge.rulings import Notes, Outcome, first_share, judge, longest
 from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.orchestration.orchestrator.readiness import readiness_of, trouble_of
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.serving import is_wanted_and_running
+from manager.view import View
 from shoal.common.clock import Clock, monotonic
 from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import Judged
 from shoal.model.changes import Group, Update
 from shoal.model.defaults import update_rule
 from shoal.model.errors import Unavailable
+from shoal.model.ids import TaskID
 from shoal.model.ingress.probes import NO_RESPONSE, ProbeStatuses
 from shoal.model.objects import Service, Task
-from shoal.model.rollouts import AppRollout
+from shoal.model.rollouts import AppRollout, Trouble, Watch
 from shoal.model.states import FailureAction
 from shoal.model.traffic import Traffic, Watched
 
@@ -93,7 +103,7 @@ class _CanaryRun:
         self._jobs = jobs
         self._view = tools.operations.memory
         self._first = canary
-        self._watch: ServiceWatch | None = None
+        self._watch: Watch | None = None
         self._notes = Notes()
         self._probes: tuple[ProbeRound, ...] = ()
 
@@ -124,8 +134,8 @@ class _CanaryRun:
             return _STARTING_SECONDS
         elif traffic is None:
             return _UNJUDGED_SECONDS
-        elif trouble := _crash(self._look(canary, candidate), candidate):
-            await self._roll_back(self._ended(canary, trouble), trouble.task)
+        elif trouble := _crash(self._view, self._look(canary, candidate), candidate):
+            await self._fail(canary, trouble)
         else:
             await self._judge(canary, service, candidate, traffic)
             if self._notes.rounds and not self._probes:  # the judge counts from their answers
@@ -157,20 +167,20 @@ class _CanaryRun:
             why = f"there is no room for one more task ({task.status.err})"
             await self._write(in_phase(canary, CanaryPhase.SKIPPED, now, why))
 
-    def _look(self, canary: Canary, candidate: Service) -> ServiceWatch:
-        now = self._tools.clock.now()
-        if self._watch is None:
-            rollout = self._view.keyed(AppRollout, canary.app)
-            timeout = timedelta(seconds=rollout.timeout if rollout is not None else 0)
-            self._watch = ServiceWatch(self._view, candidate, now, timeout)
-        self._watch.look(self._view, candidate, now)
-        return self._watch
+    def _look(self, canary: Canary, candidate: Service) -> Look:
+        view, now = self._view, self._tools.clock.now()
+        rollout = view.keyed(AppRollout, canary.app)
+        timeout = timedelta(seconds=rollout.timeout if rollout is not None else 0)
+        watch = self._watch or new_watch(view, candidate, now, before=0)
+        look = look_at(view, candidate, watch, Alarm(view, now), timeout)
+        self._watch = look.watch
+        return look
 
     async def _await_candidate(self, canary: Canary, candidate: Service) -> None:
-        watch, now = self._look(canary, candidate), self._tools.clock.now()
-        if trouble := _crash(watch, candidate) or watch.trouble:
-            await self._roll_back(self._ended(canary, trouble), trouble.task)
-        elif watch.tasks.is_ready:
+        look, now = self._look(canary, candidate), self._tools.clock.now()
+        if trouble := _crash(self._view, look, candidate) or look.watch.trouble:
+            await self._fail(canary, trouble)
+        elif look.tasks.is_ready:
             share = 0 if canary.mode is CanaryMode.PREVIEW else first_share(canary.settings)
             serving = in_phase(canary, CanaryPhase.SERVING, now)
             deadline = now + timedelta(seconds=_LEADERS * longest(canary.settings))
@@ -227,9 +237,11 @@ class _CanaryRun:
             statuses = ProbeStatuses()
         self._probes += (_probe_round(statuses),)
 
-    def _ended(self, canary: Canary, trouble: Trouble) -> Canary:
-        now = self._tools.clock.now()
-        return in_phase(canary, CanaryPhase.ROLLED_BACK, now, trouble.message)
+    async def _fail(self, canary: Canary, trouble: Trouble) -> None:
+        ended = in_phase(
+            canary, CanaryPhase.ROLLED_BACK, self._tools.clock.now(), trouble.message
+        )
+        await self._roll_back(ended, self._view.task(TaskID(trouble.task_id)))
 
     async def _roll_back(self, ended: Canary, task: Task | None) -> None:
         """Store the verdict with the task's output. Visitors do not wait for a slow node."""
@@ -260,13 +272,13 @@ class _CanaryRun:
         await self._tools.operations.writer.write(decide)
 
 
-def _crash(watch: ServiceWatch, candidate: Service) -> Trouble | None:
+def _crash(view: View, look: Look, candidate: Service) -> Trouble | None:
     """Return the first exit of a task, which also fails an update."""
-    if not watch.tasks.crashed:
+    if not look.tasks.crashed:
         return None
     if update_rule(candidate.spec).failure_action is FailureAction.CONTINUE:
-        return watch.trouble
-    return Trouble(trouble_of(watch.tasks.crashed[0]), watch.tasks.crashed[0])
+        return look.watch.trouble
+    return blaming(view, look.tasks.crashed[0])
 
 
 def _probe_round(statuses: ProbeStatuses) -> ProbeRound:

@@ -1,4 +1,4 @@
-"""Starts the canaries of a rollout, and tells it how they stand.
+"""Starts and ends the canaries of a rollout.
 
 The leader's controller (`controller`) watches and judges them. Both only share the record.
 """
@@ -9,42 +9,32 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.plan.canary.candidate import candidate_spec
 from manager.apps.plan.canary.eligibility import (
     obstacle,
-    why_not_meant,
-    why_settings_are_unused,
 )
 from manager.apps.plan.canary.planning import require_canary_nodes
 from manager.apps.plan.steps import ServiceStep
-from manager.apps.rollout.canary.standing import CanaryStage, CanaryStanding
-from manager.apps.status.canaries import progress_detail
+from manager.apps.rollout.canary.standing import canary_of
 from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.orchestration.orchestrator.canary_ends import in_phase
-from manager.serving import count_tasks
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.apps import ServiceFailure
-from shoal.model.apps.versions import short_name
-from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, FailedTask
-from shoal.model.canary.settings import Judged, canary_settings
+from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
+from shoal.model.canary.settings import canary_settings
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import (
     Conflict,
     FailedPrecondition,
-    InvalidArgument,
-    ResourceExhausted,
 )
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout
-from shoal.model.validate.spec_errors import plain_sentence
-
-_NO_CANARY = CanaryStanding(stage=CanaryStage.PASSED)
 
 
-class StoredCanaryGate:
-    """The canaries of the rollout `uid`; implements `CanaryGate`."""
+class CanaryGate:
+    """The canaries of the rollout `uid`."""
 
     def __init__(
         self, operations: Operations, clock: Clock, ask_agent: AskAgent, app: str, uid: str
@@ -57,34 +47,12 @@ class StoredCanaryGate:
         self._uid = uid
         self._has_new_nodes = False
 
-    async def advance(self, step: ServiceStep) -> CanaryStanding:
-        """Start or check the canary. The spec is written only after `PASSED`."""
-        if (canary := self._canary(step)) is not None:
-            return self._standing(step, canary)
-        rollout = self._rollout()
-        holds = rollout.services[step.spec.name].holds
-        is_off = rollout.canary.skip or canary_settings(step.spec.labels).judge is Judged.OFF
-        if not holds and (rollout.is_rollback or is_off):
-            return _NO_CANARY
-        if not holds and why_not_meant(self._memory, step):
-            why = why_settings_are_unused(self._memory, step)
-            return _skipped(step, why) if why else _NO_CANARY
-        try:
-            if not self._has_new_nodes:
-                await require_canary_nodes(self._memory, self._ask_agent)
-                self._has_new_nodes = True
-            await uninterrupted(self._begin(step))
-        except (FailedPrecondition, InvalidArgument, ResourceExhausted) as error:
-            why = plain_sentence(error)
-            if holds:
-                return self._failed(step, "Error", f"its canary cannot start: {why}")
-            return _skipped(step, why)
-        return CanaryStanding(stage=CanaryStage.RUNNING, detail="starting the new version")
-
-    def harm(self, step: ServiceStep) -> str:
-        """Return why the update that follows the canary must be rolled back, or ""."""
-        canary = self._canary(step)
-        return _message(canary) if canary is not None and canary.has_failed else ""
+    async def begin(self, step: ServiceStep) -> None:
+        """Start the canary, or raise why it cannot."""
+        if not self._has_new_nodes:
+            await require_canary_nodes(self._memory, self._ask_agent)
+            self._has_new_nodes = True
+        await uninterrupted(self._begin(step))
 
     async def end(self, step: ServiceStep, failure: ServiceFailure | None) -> None:
         """End the canary, if there is one: its service has succeeded, or has `failure`."""
@@ -100,8 +68,7 @@ class StoredCanaryGate:
             changes = (Update(ended), *((Delete(candidate),) if candidate else ()))
             return Group(changes, "the canary has ended"), None
 
-        if decide()[0].changes:
-            await uninterrupted(self._operations.writer.write(decide))
+        await uninterrupted(self._operations.writer.write(decide))
 
     def _rollout(self) -> AppRollout:
         rollout = self._memory.keyed(AppRollout, self._app)
@@ -112,9 +79,7 @@ class StoredCanaryGate:
         return rollout
 
     def _canary(self, step: ServiceStep) -> Canary | None:
-        service = self._memory.service_named(step.spec.name)
-        canary = self._memory.keyed(Canary, service.id) if service is not None else None
-        return canary if canary is not None and canary.rollout == self._uid else None
+        return canary_of(self._memory, self._uid, step)
 
     def _service(self, step: ServiceStep) -> Service:
         """Return the service that gets the canary, or raise why it cannot."""
@@ -169,52 +134,3 @@ class StoredCanaryGate:
             header = header or registry_auth_of(sealer, step.before)
         sealed = seal_registry_auth(sealer, service.id, header, service.spec)
         return replace(service, registry_auth=sealed)
-
-    def _standing(self, step: ServiceStep, canary: Canary) -> CanaryStanding:
-        if canary.has_failed:
-            word = canary.phase.value.capitalize()
-            return self._failed(step, word, _message(canary), canary.failed_task)
-        if canary.phase is CanaryPhase.SKIPPED:
-            return _skipped(step, _message(canary))
-        if canary.phase in (CanaryPhase.PROMOTING, CanaryPhase.PROMOTED):
-            return CanaryStanding(stage=CanaryStage.PASSED, detail=_message(canary))
-        return CanaryStanding(
-            stage=CanaryStage.HELD if canary.is_held else CanaryStage.RUNNING,
-            state="Preview" if canary.mode is CanaryMode.PREVIEW else "Canary",
-            detail=progress_detail(canary),
-        )
-
-    def _failed(
-        self, step: ServiceStep, word: str, message: str, task: FailedTask | None = None
-    ) -> CanaryStanding:
-        name, task = short_name(step.spec), task or FailedTask()
-        outcome = f"{name} does not exist now"
-        if (service := self._memory.service_named(step.spec.name)) is not None:
-            counts = count_tasks(self._memory, service)
-            done = "not changed" if word == "Error" else word.lower()
-            outcome = (
-                f"{name} was {done}, and no old task was touched:"
-                f" {counts.running} of {counts.desired} tasks running"
-            )
-        failure = ServiceFailure(
-            service=name,
-            message=message,
-            task_id=task.id,
-            task_name=task.name,
-            node=task.node,
-            rolled_back=True,
-            outcome=outcome,
-            log_lines=task.log_lines,
-        )
-        return CanaryStanding(
-            stage=CanaryStage.FAILED, state=word, detail=message, failure=failure
-        )
-
-
-def _message(canary: Canary) -> str:
-    return canary.result.message if canary.result is not None else canary.phase.value
-
-
-def _skipped(step: ServiceStep, why: str) -> CanaryStanding:
-    notice = f"service {short_name(step.spec)} is updated without a canary: {why}"
-    return CanaryStanding(stage=CanaryStage.PASSED, notice=notice)

@@ -1,53 +1,94 @@
-"""The interface by which a rollout runs a canary before it writes a service."""
+"""Tells what a service's canary means for its rollout. Pure."""
 
-from enum import Enum, auto
-from typing import Protocol
+from typing import NamedTuple
 
-import msgspec
-
+from manager.apps.plan.canary.eligibility import why_not_meant, why_settings_are_unused
 from manager.apps.plan.steps import ServiceStep
+from manager.apps.status.canaries import progress_detail
+from manager.serving import count_tasks
+from manager.view import View
 from shoal.model.api.apps import ServiceFailure
+from shoal.model.apps.versions import short_name
+from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase, FailedTask
+from shoal.model.canary.settings import Judged, canary_settings
+from shoal.model.rollouts import AppRollout, Phase, StepState
 
 
-class CanaryStage(Enum):
-    """What a canary means for its rollout. A service that gets no canary has `PASSED`."""
+class Standing(NamedTuple):
+    """The service's state during its canary. It is `WAITING` once it may be written."""
 
-    RUNNING = auto()
-    HELD = auto()
-    PASSED = auto()
-    FAILED = auto()
-
-
-class CanaryStanding(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of one service's canary.
-
-    Attributes:
-        state: the word in the service's progress line, and `detail` the rest of that line.
-        notice: for the user. It is sent once, even if it is returned repeatedly.
-        failure: required with `FAILED`.
-    """
-
-    stage: CanaryStage
-    state: str = "Canary"
-    detail: str = ""
+    state: StepState = StepState()
     notice: str = ""
-    failure: ServiceFailure | None = None
 
 
-class CanaryGate(Protocol):
-    """Runs the canaries of one rollout. It keeps its state in the store.
+def canary_of(view: View, uid: str, step: ServiceStep) -> Canary | None:
+    """Return the service's canary, if the rollout `uid` has started it."""
+    service = view.service_named(step.spec.name)
+    canary = view.keyed(Canary, service.id) if service is not None else None
+    return canary if canary is not None and canary.rollout == uid else None
 
-    A new leader builds a new gate, and may repeat any call. All calls are for updates.
-    """
 
-    async def advance(self, step: ServiceStep) -> CanaryStanding:
-        """Start or check the canary. The spec is written only after `PASSED`."""
-        ...
+def standing_of(
+    view: View, rollout: AppRollout, step: ServiceStep, obstacle: str
+) -> Standing | None:
+    """Return None if the canary is to begin. `obstacle` is why that has failed."""
+    if (canary := canary_of(view, rollout.uid, step)) is not None:
+        return _standing(view, step, canary)
+    if rollout.services[step.spec.name].holds:
+        message = f"its canary cannot start: {obstacle}"
+        return _failed(view, step, "Error", message, FailedTask()) if obstacle else None
+    is_off = rollout.canary.skip or canary_settings(step.spec.labels).judge is Judged.OFF
+    if rollout.is_rollback or is_off:
+        return Standing()
+    if why_not_meant(view, step):
+        why = why_settings_are_unused(view, step)
+        return _skipped(step, why) if why else Standing()
+    return _skipped(step, obstacle) if obstacle else None
 
-    def harm(self, step: ServiceStep) -> str:
-        """Return why the update that follows the canary must be rolled back, or ""."""
-        ...
 
-    async def end(self, step: ServiceStep, failure: ServiceFailure | None) -> None:
-        """End the canary, if there is one: its service has succeeded, or has `failure`."""
-        ...
+def message_of(canary: Canary) -> str:
+    return canary.result.message if canary.result is not None else canary.phase.value
+
+
+def _standing(view: View, step: ServiceStep, canary: Canary) -> Standing:
+    if canary.has_failed:
+        word, task = canary.phase.value.capitalize(), canary.failed_task or FailedTask()
+        return _failed(view, step, word, message_of(canary), task)
+    if canary.phase is CanaryPhase.SKIPPED:
+        return _skipped(step, message_of(canary))
+    if canary.phase in (CanaryPhase.PROMOTING, CanaryPhase.PROMOTED):
+        return Standing()
+    phase = Phase.HELD if canary.is_held else Phase.CANARY
+    word = "Preview" if canary.mode is CanaryMode.PREVIEW else "Canary"
+    return Standing(StepState(phase=phase, state=word, detail=progress_detail(canary)))
+
+
+def _failed(
+    view: View, step: ServiceStep, word: str, message: str, task: FailedTask
+) -> Standing:
+    name = short_name(step.spec)
+    outcome = f"{name} does not exist now"
+    if (service := view.service_named(step.spec.name)) is not None:
+        counts = count_tasks(view, service)
+        done = "not changed" if word == "Error" else word.lower()
+        outcome = (
+            f"{name} was {done}, and no old task was touched:"
+            f" {counts.running} of {counts.desired} tasks running"
+        )
+    failure = ServiceFailure(
+        service=name,
+        message=message,
+        task_id=task.id,
+        task_name=task.name,
+        node=task.node,
+        rolled_back=True,
+        outcome=outcome,
+        log_lines=task.log_lines,
+    )
+    return Standing(StepState(phase=Phase.FAILED, state=word, detail=message, failure=failure))
+
+
+def _skipped(step: ServiceStep, why: str) -> Standing:
+    return Standing(
+        notice=f"service {short_name(step.spec)} is updated without a canary: {why}"
+    )

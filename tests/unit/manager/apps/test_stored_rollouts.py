@@ -10,7 +10,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from manager.apps.rollout.controller import Rollouts
-from manager.apps.rollout.service_group import ServiceGroup
+from manager.apps.rollout.shell import Shell
 from manager.control.credentials import registry_auth_of
 from manager.ingress.traefik_service import CAPABLE_LABEL, proxy_service
 from manager.store import keys
@@ -273,7 +273,7 @@ async def test_progress_of_tasks_is_shown_but_not_stored(shop: AppCluster) -> No
 @simulated
 async def test_internal_error_ends_the_rollout_instead_of_hanging(shop: AppCluster) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ServiceGroup, "advance", None)
+        patch.setattr(Shell, "advance", None)
         verdict = await shop.deploy(CHAIN)
     assert "has stopped: an internal error" in verdict.summary
     assert (await shop.deploy(CHAIN)).succeeded

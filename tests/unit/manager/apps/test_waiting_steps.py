@@ -6,7 +6,8 @@ import pytest
 
 from manager.apps.commands.fixes import Fixes
 from manager.apps.commands.version_recorder import VersionRecorder
-from manager.apps.rollout.resuming import resumed_steps
+from manager.apps.rollout.step import step
+from manager.apps.rollout.stored_steps import load
 from manager.apps.specs.service_specs import with_force_update
 from manager.control.services import ServiceUpdate
 from shoal.model.api.app_lifecycle import ScaleRequest
@@ -58,8 +59,9 @@ def planned_phase(shop):
     """Return the phase with which a new leader would continue for web."""
     rollout = shop.memory.keyed(AppRollout, APP)
     version = shop.memory.keyed(AppVersion, f"{APP}/{rollout.app_version}")
-    steps = resumed_steps(shop.memory, shop.manager.sealer, rollout, version)
-    return next(state.phase for step, state in steps if step.spec.name == "shop_web")
+    now, ids = shop.manager.clock.now(), shop.manager.operations.ids
+    loaded = load(shop.memory, shop.manager.sealer, rollout, version, 9, now, ids)
+    return step(shop.memory, *loaded, now, {}).states.services["shop_web"].phase
 
 
 @pytest.mark.release

@@ -1,0 +1,496 @@
+"""One service's part of a step: waits for its dependencies, writes it, and monitors it. Pure.
+
+waiting -> watching -> succeeded
+ |  |  ^      |------> failed
+ |  v  |      '------> rolling back -> failed
+ | canary, held -> failed
+ '-> failed (a dependency has, or the write was refused)
+"""
+
+from collections.abc import Container, Mapping
+from datetime import timedelta
+from functools import cached_property
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from manager.apps.compose.app_spec import Condition
+from manager.apps.plan.steps import Action, ServiceStep, refreshed
+from manager.apps.rollout.canary.standing import canary_of, message_of, standing_of
+from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
+from manager.apps.rollout.wording import failure_of, state_word, task_detail
+from manager.apps.specs.alarm import Alarm
+from manager.apps.specs.service_specs import with_force_update
+from manager.apps.specs.service_watch import (
+    Look,
+    cause_of,
+    is_lack_of_room,
+    look_at,
+    new_watch,
+    node_faults,
+)
+from manager.orchestration.orchestrator import one_shots
+from manager.orchestration.orchestrator.app_rollbacks import is_restoring
+from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
+from manager.orchestration.orchestrator.readiness import Readiness, update_state
+from manager.orchestration.orchestrator.slots import (
+    ended_by_itself,
+    has_same_tasks,
+    unreachable,
+)
+from manager.orchestration.orchestrator.spec_journal import entries_of
+from manager.orchestration.orchestrator.unrestored import lacks_restored_data
+from manager.orchestration.orchestrator.update_rules import ROLLBACK_STATES
+from manager.replicas import is_asleep
+from manager.serving import count_tasks, gets_requests
+from manager.sidecars import is_healthy
+from manager.stop_times import stop_limit
+from manager.view import View
+from shoal.model.api.apps import ServiceFailure
+from shoal.model.apps.journal import Writer
+from shoal.model.apps.one_shot import as_one_shot, is_one_shot, may_run_once
+from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.versions import short_name
+from shoal.model.canary.records import Canary
+from shoal.model.defaults import WAKE_SECONDS, is_job, update_rule
+from shoal.model.errors import FailedPrecondition, InvalidArgument, ResourceExhausted
+from shoal.model.objects import Service
+from shoal.model.rollouts import UNWRITTEN, Phase, StepState, StepTimers, Trouble
+from shoal.model.sidecars import owner_names
+from shoal.model.spec.service import ServiceSpec
+from shoal.model.states import FailureAction, UpdateOrder, UpdateState
+from shoal.model.validate.spec_errors import plain_sentence
+
+_AWAITED = {
+    Condition.STARTED: "start",
+    Condition.HEALTHY: "be healthy",
+    Condition.COMPLETED: "complete",
+}
+_CANARY_OBSTACLES = (FailedPrecondition, InvalidArgument, ResourceExhausted)
+
+Peers = Mapping[str, "ServiceDecider"]
+
+
+class Situation(NamedTuple):
+    """What the parts of one step share. They add to `writes` and `notices`.
+
+    `wanted` has the specs of the rollout's version, whose replicas follow `shoal scale`.
+    """
+
+    view: View
+    rollout: Rollout
+    states: States
+    outcomes: Outcomes
+    alarm: Alarm
+    wanted: Mapping[str, ServiceSpec]
+    writes: list[Write]
+    notices: list[str]
+
+
+class ServiceDecider:
+    """Works out one service's next `state` and `timers`. It lasts for one step.
+
+    Attributes:
+        tasks: set by `check`, if the service has the spec that was written.
+        refusal: why its write was rejected; the write is retried while other services progress.
+        holds: its canary waits for `shoal promote`.
+        precedes_promotion: it is held, or a held service depends on it.
+    """
+
+    def __init__(self, at: Situation, name: str, *, precedes_promotion: bool) -> None:
+        self._at, self._view, self._stored = at, at.view, at.rollout.stored
+        self._planned, self._tried = at.rollout.steps[name], at.outcomes.get(name, {})
+        self._is_writing = False
+        self._canary_obstacle = self.refusal = ""
+        self.name = short_name(self._planned.spec)
+        self.service = at.view.service_named(name)
+        self.state = at.states.services[name]
+        self.timers = at.states.timers.services.get(name, StepTimers())
+        self.tasks: Readiness | None = None
+        self.is_removal = self._planned.action is Action.REMOVE
+        self.holds = self._stored is not None and self._stored.services[name].holds
+        self.precedes_promotion = precedes_promotion
+
+    @cached_property
+    def step(self) -> ServiceStep:
+        """The planned step, with the scaling, restarts and conversion to a job since."""
+        step = refreshed(self._view, self._planned, self._at.wanted)
+        if self.timers.restarts is not None:
+            step = replace(step, spec=with_force_update(step.spec, self.timers.restarts))
+        job = self.service.spec if self.service and is_one_shot(self.service.spec) else None
+        is_converted = job and may_run_once(step.spec) and job == as_one_shot(step.spec)
+        return replace(step, spec=job) if is_converted else step
+
+    @property
+    def phase(self) -> Phase:
+        return self.state.phase
+
+    @property
+    def failure(self) -> ServiceFailure | None:
+        """Why it failed; None if it has not, or only because a dependency failed."""
+        return self.state.failure
+
+    @property
+    def is_done(self) -> bool:
+        return self.phase in (Phase.SUCCEEDED, Phase.FAILED)
+
+    @property
+    def is_under_way(self) -> bool:
+        return self._is_writing or self.phase in (Phase.REMOVING, Phase.WATCHING)
+
+    @property
+    def awaits_canary(self) -> bool:
+        """Whether its spec may be written only after a canary."""
+        is_update = self._stored is not None and self._planned.action is Action.UPDATE
+        return is_update and not self.timers.is_cleared
+
+    def show(self, word: str, detail: str = "", phase: Phase | None = None) -> None:
+        self.state = replace(self.state, phase=phase or self.phase, state=word, detail=detail)
+
+    def write(self, effect: Effect) -> bool:
+        """Ask for an effect, unless it was just tried. Return whether it has succeeded."""
+        if effect not in self._tried:
+            self._at.writes.append(Write(effect, self.step, self.service, self.failure))
+        return self._has_done(effect)
+
+    def _has_done(self, effect: Effect) -> bool:
+        return effect in self._tried and self._tried[effect] is None
+
+    def take_outcomes(self) -> None:
+        """Move on after the writes that were made or refused, by this leader or another."""
+        if self.phase in (*UNWRITTEN, Phase.REMOVING) and self._is_written():
+            self._begin_watch()
+        elif self.phase is Phase.WAITING and self._has_done(Effect.REMOVE):
+            self.timers = replace(self.timers, since=self._at.alarm.now)
+            self.show("Removing", phase=Phase.REMOVING)
+        for effect, error in self._tried.items():
+            if effect is Effect.BEGIN_CANARY and isinstance(error, _CANARY_OBSTACLES):
+                self._canary_obstacle = plain_sentence(error)
+            elif error is not None and self.phase is Phase.WAITING:
+                self.refusal = plain_sentence(error)
+                self.timers = replace(self.timers, since=None, watch=None)
+                self.show("Waiting", self.refusal)
+            elif error is not None and not self.is_done:
+                self.fail(Trouble(plain_sentence(error)))
+        self._follow_conversion()
+
+    def _is_written(self) -> bool:
+        uid, service = self._stored and self._stored.uid, self.service
+        entries = entries_of(self._view, service) if uid and service else ()
+        return self._has_done(Effect.APPLY) or any(
+            entry.rollout == uid and entry.by is Writer.ROLLOUT for entry in entries
+        )
+
+    def _begin_watch(self) -> None:
+        spec, watch = self.step.spec, self.timers.watch
+        if watch is None and self.service is not None:
+            planned = self._stored.services[spec.name] if self._stored else None
+            is_same = planned is not None and planned.service_id == self.service.id
+            before = planned.spec_version if planned and is_same else 0
+            watch = new_watch(self._view, self.service, self._at.alarm.now, before)
+        self.timers = StepTimers(
+            is_cleared=True,
+            restarts=spec.task_template.force_update,
+            may_convert=may_run_once(self._planned.spec),
+            watch=watch,
+        )
+        is_update = self.step.action is Action.UPDATE
+        self.show("Updating" if is_update else "Starting", phase=Phase.WATCHING)
+        if is_update and is_one_shot(self._planned.spec):
+            self._at.notices.append(
+                f"service {self.name} is a job since it exited with status 0, so the deploy"
+                " waits for it to complete. If it should keep running, add restart:"
+                " unless-stopped"
+            )
+
+    def _follow_conversion(self) -> None:
+        """Keep watching a service that exited with 0 and was converted to a job."""
+        if self.phase is Phase.FAILED or not (self.timers.may_convert and self.service):
+            return
+        if is_one_shot(self.service.spec) and self.service.spec == self.step.spec:
+            self.timers = replace(self.timers, may_convert=False)
+            self.show("Starting", phase=Phase.WATCHING)
+            self._at.notices.append(
+                f"service {self.name} exited with status 0 and has no restart policy, so it is"
+                " now a job: it runs again only when it changes. If it should keep running,"
+                " add restart: unless-stopped"
+            )
+
+    def prepare(self, others: Peers, running_peers: Container[str]) -> bool:
+        """Wake an unwritten service and run its canary. Return whether it may be written.
+
+        A member that is down need not wait for its `running_peers`.
+        """
+        if self.phase is Phase.WAITING and self._is_waking():
+            self.show("Waking", "the old version first")
+            return False
+        if self.phase is Phase.WAITING and not self._may_begin(others, running_peers):
+            return False
+        needed = (others[wait.service] for wait in self._planned.depends_on if wait.required)
+        failed = next((other for other in needed if other.failure is not None), None)
+        if failed and self.holds and self.phase is not Phase.WAITING:
+            self.skip(f"it depends on {failed.name}")  # a promotion would not update it
+        elif self.awaits_canary and self._stored is not None:
+            standing = standing_of(self._view, self._stored, self.step, self._canary_obstacle)
+            if standing is None:
+                self.write(Effect.BEGIN_CANARY)
+                return False
+            self._at.notices.extend(filter(None, [standing.notice]))
+            self.state = standing.state
+            self.timers = replace(self.timers, is_cleared=self.phase is Phase.WAITING)
+            return self.phase is Phase.WAITING and self._may_begin(others, running_peers)
+        return self.phase is Phase.WAITING
+
+    def _is_waking(self) -> bool:
+        """Wake a sleeping service, since a rollback and a canary need an old task.
+
+        The wait ends at the first failure, because the deploy may be the fix.
+        """
+        view, service, alarm = self._view, self.service, self._at.alarm
+        if service is None or self._planned.action is not Action.UPDATE:
+            return False
+        is_needed = is_asleep(view, service) and self.step.replaces_tasks
+        if is_needed and not self.write(Effect.WAKE):
+            self.timers = replace(self.timers, since=alarm.now)
+        if (since := self.timers.since) is None:
+            return False
+        return not alarm.reached(since + timedelta(seconds=WAKE_SECONDS)) and not any(
+            gets_requests(view, task) or ended_by_itself(task) or task.status.err
+            for task in view.tasks_of_service(service.id)
+            if task.created_at >= since
+        )
+
+    def meets(self, condition: Condition) -> bool:
+        """Whether this service meets a dependent's `depends_on` condition."""
+        if self.phase is not Phase.WATCHING:
+            return self.phase is Phase.SUCCEEDED
+        if self.tasks is None or condition is Condition.COMPLETED:
+            return False
+        return self.tasks.has_started if condition is Condition.STARTED else self.tasks.is_ready
+
+    def _may_begin(self, others: Peers, running_peers: Container[str]) -> bool:
+        """Whether the `depends_on` conditions are met; unchanged services wait too."""
+        awaited = []
+        for dependency in self._planned.depends_on:
+            other = others[dependency.service]
+            if other.phase is Phase.HELD and self._goes_before_promotion():
+                continue  # the old version of the other service is running
+            if other.phase is Phase.WAITING and dependency.service in running_peers:
+                continue  # the other member cannot stop before this one is back
+            if other.phase is not Phase.FAILED:
+                if not (other.meets(dependency.condition) or self._may_join(other)):
+                    awaited.append(f"{other.name} to {_AWAITED[dependency.condition]}")
+            elif dependency.required and self._planned.action is not Action.KEEP:
+                self.skip(f"it depends on {other.name}")
+                return False
+        if awaited:
+            self.show("Waiting", f"for {', '.join(awaited)}")
+        return not awaited
+
+    def _goes_before_promotion(self) -> bool:
+        return self.awaits_canary if self.holds else self.precedes_promotion
+
+    def _may_join(self, other: "ServiceDecider") -> bool:
+        """Whether this sidecar may be updated before its owner `other` is ready.
+
+        Waiting would restart the sidecar twice when both get new tasks, and the owner may need
+        a routed port that the sidecar opens. The agent still starts them in order.
+        """
+        if other.tasks is None or other.step.spec.name not in owner_names(self.step.spec):
+            return False
+        is_up = other.tasks.has_started and all(map(is_healthy, other.tasks.coming))
+        gets_new_tasks = other.step.replaces_tasks or other.step.action is Action.RECREATE
+        return is_up or (self.step.replaces_tasks and gets_new_tasks)
+
+    def begin(self) -> None:
+        """Make the first write of a service whose turn it is."""
+        if self.step.before and self.step.action in (Action.REMOVE, Action.RECREATE):
+            self._is_writing = not self.write(Effect.REMOVE)
+        else:
+            self._apply()
+
+    def await_removal(self) -> None:
+        """Go on once the tasks of the removed service have ended."""
+        view, before, alarm = self._view, self.step.before, self._at.alarm
+        since = self.timers.since or alarm.now
+        self.timers = replace(self.timers, since=since)
+        if before is None or all(
+            task.ended
+            or unreachable(view, task)
+            or alarm.expired(since, stop_limit(view, task.service_spec))
+            for task in view.tasks_of_service(before.id)
+        ):
+            self._apply()
+
+    def _apply(self) -> None:
+        if self.is_removal:
+            self.show("Removed", phase=Phase.SUCCEEDED)
+            return
+        if self.service is not None:  # before a new task can exit
+            watch = new_watch(self._view, self.service, self._at.alarm.now)
+            self.timers = replace(self.timers, watch=watch)
+        self._is_writing = not self.write(Effect.APPLY)
+
+    def check(self, others: Peers, *, room_is_coming: bool) -> None:
+        """Judge a written service by its tasks."""
+        view, service, alarm = self._view, self.service, self._at.alarm
+        if service is None:
+            self.fail(Trouble("it was removed during the deploy"))
+            return
+        if one_shots.conversion(view, service, alarm.now) is not None:
+            return  # it is about to become a job, so its exit is not a crash
+        watch, harm = self.timers.watch or new_watch(view, service, alarm.now), self._harm()
+        planned = with_scale_of(self.step.spec, service.spec)
+        if self.timers.rolls_back_for is None and service.spec != planned:
+            if update_state(service) in ROLLBACK_STATES:
+                if not self.write(Effect.RESTORE_CREDENTIALS):
+                    return
+                cause = (
+                    Trouble(harm) if harm else watch.trouble or cause_of(view, service, watch)
+                )
+                self.timers = replace(self.timers, rolls_back_for=cause)
+                watch = new_watch(view, service, alarm.now)
+            elif not has_same_tasks(service.spec, self.step.spec):
+                self.fail(Trouble("it was changed during the deploy"))
+                return
+        owners = filter(None, map(others.get, owner_names(self.step.spec)))
+        look = look_at(
+            view,
+            service,
+            watch,
+            alarm,
+            self._at.rollout.timeout,
+            awaits_owner=any(
+                o.phase is Phase.WATCHING and not o.meets(Condition.HEALTHY) for o in owners
+            ),
+            room_is_coming=room_is_coming,
+        )
+        self.timers = replace(self.timers, watch=look.watch)
+        self._conclude(service, look, harm)
+
+    def _conclude(self, service: Service, look: Look, harm: str) -> None:
+        if (cause := self.timers.rolls_back_for) is not None:
+            self.show("Rolling back", cause.message)
+            if look.is_settled and cause.message == self.timers.undone_for:
+                self.skip(cause.message, "Rolled back")
+            elif look.is_settled or look.watch.trouble is not None:
+                self.fail(cause)
+        elif harm and service.previous_spec is not None:
+            self.write(Effect.ROLL_BACK)
+        elif look.watch.trouble is None:
+            self.tasks = look.tasks
+            is_marked = update_state(service) is UpdateState.ROLLBACK_COMPLETED
+            if look.is_settled and is_marked and not self.write(Effect.CLEAR_ROLLBACK):
+                return
+            word = state_word(self._view, self.step, service, look)
+            self.show(word, task_detail(look.tasks, service))
+            if look.is_settled:
+                self.state = replace(self.state, phase=Phase.SUCCEEDED)
+                self._at.notices.extend(
+                    f"node {node} could not start a task of {self.name}, so the task was"
+                    f" replaced: {error}"
+                    for node, error in node_faults(self._view, look).items()
+                )
+        elif _may_roll_back(self._view, service):
+            self.write(Effect.ROLL_BACK)
+        else:
+            self.fail(look.watch.trouble)
+
+    def _harm(self) -> str:
+        """Return why the update must be rolled back, whatever its tasks show, or ""."""
+        canary = self._canary()
+        failure = message_of(canary) if canary and canary.has_failed else ""
+        return self.timers.undone_for or failure
+
+    def _canary(self) -> Canary | None:
+        return canary_of(self._view, self._stored.uid, self._planned) if self._stored else None
+
+    def finish(self) -> None:
+        """End the step. A service that is done needs neither its canary nor its watch."""
+        cause = self.timers.rolls_back_for if self.phase is Phase.WATCHING else None
+        cause = cause or Trouble("")
+        self.state = replace(
+            self.state, rolls_back_for=cause.message, blamed_task=cause.task_id
+        )
+        if self.phase is Phase.SUCCEEDED or self.failure:
+            self.timers = replace(self.timers, watch=None)
+            if (canary := self._canary()) is not None and not canary.has_ended:
+                self.write(Effect.END_CANARY)
+
+    def skip(self, reason: str, word: str = "Skipped") -> None:
+        """Leave the service as it is, because another one has failed."""
+        self.show(word, reason, Phase.FAILED)
+
+    def undo(self, reason: str) -> None:
+        """Roll the update back, even after its success, because another service has failed."""
+        service = self.service
+        if self.phase is Phase.WAITING:
+            self.skip(reason)
+        elif self.phase is not Phase.FAILED and service and service.previous_spec:
+            # After a user's own change, the previous spec is this update's too.
+            is_own = has_same_tasks(service.spec, self.step.spec)
+            is_own &= is_same_spec(service.spec, self.step.spec)
+            is_own &= not is_same_spec(service.previous_spec, service.spec)
+            is_own &= not has_working_spec(self._view, service)  # the previous one has not
+            if is_own or update_state(service) in ROLLBACK_STATES:
+                self.timers = replace(self.timers, undone_for=reason)
+                self.show("Rolling back", reason, Phase.WATCHING)
+
+    def fail(self, trouble: Trouble) -> None:
+        """Mark the service as failed, and record the reason and its current state."""
+        message, is_back = trouble.message, self.timers.rolls_back_for is not None
+        starts_first = update_rule(self.step.spec).order is UpdateOrder.START_FIRST
+        if (
+            starts_first
+            and self.step.replaces_tasks
+            and not trouble.node
+            and is_lack_of_room(message)
+        ):
+            message += (
+                "; a new task needs room beside the old one, unless deploy.update_config.order"
+                " is stop-first"
+            )
+        failure = failure_of(self.name, replace(trouble, message=message), self._outcome())
+        self.state = StepState(
+            phase=Phase.FAILED,
+            state="Rolled back" if is_back else "Error",
+            detail=trouble.message,
+            failure=replace(failure, rolled_back=is_back),
+        )
+
+    def _outcome(self) -> str:
+        if (service := self.service) is None:
+            return f"{self.name} does not exist now"
+        counts = count_tasks(self._view, service)
+        stands = f"{counts.running} of {counts.desired} tasks running"
+        if is_job(service.spec):
+            stands = "the job has not completed"
+        if self.timers.rolls_back_for is not None:
+            again = self.timers.watch.trouble if self.timers.watch else None
+            but = f", but the previous version fails too ({again.message})" if again else ""
+            if again is not None and is_restoring(self._view, service):
+                stands += "; the rollback continues as soon as that version starts"
+            return f"{self.name} was rolled back{but}: {stands}"
+        if self.phase is Phase.WAITING or self.awaits_canary or self.step.action is Action.KEEP:
+            return f"{self.name} was not changed: {stands}"
+        if self.step.before is None:
+            return f"{self.name} is new, so there is nothing to roll back to: {stands}"
+        if is_restoring(self._view, service):
+            return f"{self.name} continues its update as soon as this version starts: {stands}"
+        paused = ", its update is paused" if update_state(service) is UpdateState.PAUSED else ""
+        return f"{self.name} was not rolled back{paused}: {stands}"
+
+
+def _may_roll_back(view: View, service: Service) -> bool:
+    """Whether to roll back now. A service that had no tasks has no update that would do it."""
+    if (
+        is_job(service.spec)
+        or is_restoring(view, service)
+        or lacks_restored_data(view, service)
+        or update_rule(service.spec).failure_action is not FailureAction.ROLLBACK
+    ):
+        return False
+    if update_state(service) is UpdateState.UPDATING:
+        return service.previous_spec is not None
+    working = earlier_working_spec(view, service) if update_state(service) is None else None
+    return working is not None and not has_same_tasks(working, service.spec)

@@ -1,0 +1,68 @@
+"""The inputs and outputs of a rollout's `step`. Pure."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from enum import Enum, auto
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from manager.apps.plan.steps import ServiceStep
+from shoal.model.api.apps import ServiceFailure
+from shoal.model.errors import ClusterError
+from shoal.model.objects import Service
+from shoal.model.rollouts import AppRollout, RolloutTimers, StepState
+from shoal.model.spec.service import ServiceSpec
+
+
+class Rollout(Struct, frozen=True, kw_only=True):
+    """What a rollout is to do. No step changes it.
+
+    Attributes:
+        steps: by the services' full names, dependencies first.
+        groups: the members of each cluster that the app has afterwards.
+        stored: None for `shoal app start` and `restart`, which run within their request.
+    """
+
+    steps: Mapping[str, ServiceStep]
+    groups: Sequence[Sequence[ServiceSpec]]
+    timeout: timedelta
+    began_at: datetime
+    stored: AppRollout | None = None
+
+
+class States(Struct, frozen=True, kw_only=True):
+    """How far a rollout is. `is_held`: it can go on only after a promotion or an abort."""
+
+    services: Mapping[str, StepState]
+    timers: RolloutTimers
+    notices: tuple[str, ...] = ()
+    is_held: bool = False
+    is_done: bool = False
+
+
+class Effect(Enum):
+    """What a step can ask of the shell. Each is safe to repeat."""
+
+    WAKE = auto()
+    BEGIN_CANARY = auto()
+    END_CANARY = auto()
+    REMOVE = auto()
+    APPLY = auto()
+    ROLL_BACK = auto()
+    RESTORE_CREDENTIALS = auto()
+    CLEAR_ROLLBACK = auto()
+    COMPLETE_EARLY = auto()
+
+
+class Write(NamedTuple):
+    """An effect on one service, with that service and its failure as the step saw them."""
+
+    effect: Effect
+    step: ServiceStep
+    service: Service | None
+    failure: ServiceFailure | None
+
+
+Outcomes = Mapping[str, Mapping[Effect, ClusterError | None]]
+"""The writes that the shell has just tried, by service, each with why it was refused."""

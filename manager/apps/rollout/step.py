@@ -1,0 +1,230 @@
+"""Advances the services of a deploy or a start together, in the order that they need. Pure."""
+
+from datetime import datetime
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from manager.apps.plan.canary.live_changes import (
+    deferred_services,
+    is_undone_by_abort,
+    with_dependencies,
+)
+from manager.apps.plan.steps import Action, ServiceStep
+from manager.apps.rollout.address_budget import AddressBudget
+from manager.apps.rollout.early_end import earliest_end
+from manager.apps.rollout.member_turns import MemberTurns
+from manager.apps.rollout.service_decider import ServiceDecider, Situation
+from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
+from manager.apps.specs.alarm import Alarm
+from manager.orchestration.orchestrator.fallback import earlier_working_spec
+from manager.orchestration.orchestrator.slots import compare_specs
+from manager.view import View, is_stopped
+from shoal.model.apps.versions import AppVersion
+from shoal.model.canary.records import NOT_PROMOTED
+from shoal.model.rollouts import UNWRITTEN, Phase, Trouble
+from shoal.model.volumes.data_mounts import Storage, data_mounts
+
+_BUSY = (Phase.CANARY, Phase.REMOVING, Phase.WATCHING)
+
+
+class Step(NamedTuple):
+    """Until `wake_at`, only a change of the view can lead to another result."""
+
+    writes: list[Write]
+    states: States
+    wake_at: datetime | None
+
+
+def step(
+    view: View, rollout: Rollout, states: States, now: datetime, outcomes: Outcomes
+) -> Step:
+    """Decide what a rollout does next. It asks for no write that is among the `outcomes`."""
+    stored, version = rollout.stored, None
+    if stored is not None and stored.is_last_version:
+        version = view.keyed(AppVersion, f"{stored.app}/{stored.app_version}")
+    alarm, wanted = (
+        Alarm(view, now, states.timers.taken_over_at),
+        version.services if version else {},
+    )
+    at = Situation(view, rollout, states, outcomes, alarm, wanted, [], list(states.notices))
+    states = _Pass(at).run()
+    return Step(at.writes, states, alarm.wake_at)
+
+
+class _Pass:
+    """One pass over the services."""
+
+    def __init__(self, at: Situation) -> None:
+        self._at, self._view = at, at.view
+        steps, stored = at.rollout.steps, at.rollout.stored
+        held = [name for name in steps if stored and stored.services[name].holds]
+        needed = with_dependencies(steps, held)
+        self.services = {
+            n: ServiceDecider(at, n, precedes_promotion=n in needed) for n in steps
+        }
+        self._holding = [self.services[name] for name in held]
+        self._deferred = deferred_services(steps, needed) if needed else set()
+        for service in self.services.values():
+            service.take_outcomes()
+        is_busy = any(service.phase in _BUSY for service in self.services.values())
+        self._turns = {
+            members[0].name: MemberTurns(at, members, self.services, is_busy=is_busy)
+            for members in at.rollout.groups
+        }
+
+    def run(self) -> States:
+        at, services = self._at, self.services.values()
+        self._end_early()
+        self._give_up_failed_hold()
+        watched = [service for service in services if service.phase is Phase.WATCHING]
+        budget = AddressBudget(self._view, (service.step for service in watched))
+        for service in watched:
+            service.check(self.services, room_is_coming=budget.frees_room)
+        down = {name: turns.running for turns in self._turns.values() for name in turns.down}
+        for name, service in sorted(self.services.items(), key=lambda s: s[0] not in down):
+            if service.phase is Phase.REMOVING:
+                service.await_removal()
+            elif self._may_prepare(name) and service.prepare(self.services, down.get(name, ())):
+                self._begin_in_turn(service, budget)
+        self._give_up_failed_hold()
+        is_done = all(service.is_done for service in services)  # a refusal may yet undo others
+        is_held = self._settle()
+        for service in services:
+            service.finish()
+        timers = replace(
+            at.states.timers,
+            services={name: service.timers for name, service in self.services.items()},
+            groups={name: turns.timers for name, turns in self._turns.items()},
+        )
+        return States(
+            services={name: service.state for name, service in self.services.items()},
+            timers=timers,
+            notices=tuple(dict.fromkeys(at.notices)),
+            is_held=is_held,
+            is_done=is_done,
+        )
+
+    def _may_prepare(self, name: str) -> bool:
+        service = self.services[name]
+        if service.phase is not Phase.WAITING or service.refusal:
+            return service.phase in UNWRITTEN and not service.refusal
+        if self._awaits_promotion(name):
+            service.show("Waiting", "for the canary to be promoted")
+            return False
+        return not (self._awaits_removals(service) or self._awaits_storage(service))
+
+    def _begin_in_turn(self, service: ServiceDecider, budget: AddressBudget) -> None:
+        if not all(turns.has_turn(service) for turns in self._turns.values()):
+            return
+        if budget.allows(service.step):
+            service.begin()
+            budget.reserve(service.step, is_written=False)
+        else:
+            service.show("Waiting", "for other services to finish their updates")
+
+    def _settle(self) -> bool:
+        """Once nothing else goes on, fail the refused services. Return whether it is held."""
+        at, services = self._at, self.services.values()
+        phases = [service.phase for service in services]
+        has_written = any(None in tried.values() for tried in at.outcomes.values())
+        if at.writes or has_written or phases != [s.phase for s in at.states.services.values()]:
+            at.alarm.wake_at = at.alarm.now
+            return False
+        if any(phase in _BUSY for phase in phases) or any(
+            t.is_waiting for t in self._turns.values()
+        ):
+            return False
+        is_held = Phase.HELD in phases
+        refused = [s for s in services if s.refusal and (s.precedes_promotion or not is_held)]
+        for service in refused:
+            service.fail(Trouble(service.refusal))
+            at.alarm.wake_at = at.alarm.now
+        return is_held and not refused
+
+    def _end_early(self) -> None:
+        """Complete the last updates together. While any other step is open, they can wait."""
+        stored = self._at.rollout.stored
+        if (
+            stored is None or stored.is_of_settings
+        ):  # only a running rollout notes failed values
+            return
+        left, ends = [s for s in self.services.values() if not s.is_done], []
+        for one in left:
+            if not (end := one.service and earliest_end(self._view, one.service)):
+                return
+            ends.append(end)
+        for one in left if ends and self._at.alarm.reached(max(ends)) else ():
+            one.write(Effect.COMPLETE_EARLY)
+
+    def _awaits_promotion(self, name: str) -> bool:
+        return name in self._deferred and any(held.awaits_canary for held in self._holding)
+
+    def _awaits_removals(self, service: ServiceDecider) -> bool:
+        """A renamed service needs the ports, the room and the volumes of the old one."""
+        step = service.step
+        kept = (
+            step.before
+            if step.action is Action.KEEP and self._at.states.timers.at_once
+            else None
+        )
+        runs_already = kept is not None and not is_stopped(self._view, kept)
+        return not (service.is_removal or step.is_at_once or runs_already) and any(
+            other.is_removal and not (other.is_done or self._awaits_promotion(name))
+            for name, other in self.services.items()
+        )
+
+    def _awaits_storage(self, service: ServiceDecider) -> bool:
+        """A service gets another one's data only after that one's update has succeeded.
+
+        A rollback of the other one would leave both with it.
+        """
+        needed = service.step.new_storage
+        steps = self._at.rollout.steps if needed else {}
+        for name, step in steps.items():
+            if self._lost_storage(step).isdisjoint(needed) or self._awaits_promotion(name):
+                continue
+            if service.step.spec.name in with_dependencies(steps, [name], self._lost_storage):
+                continue  # the scheduler keeps two that swap their volumes apart
+            giver = self.services[name]
+            if giver.phase is Phase.FAILED:
+                service.skip(f"{giver.name} still has the data that it was to get")
+                return True
+            if not giver.is_done:
+                service.show("Waiting", f"for {giver.name} to give up its data")
+                return True
+        return False
+
+    def _lost_storage(self, step: ServiceStep) -> set[Storage]:
+        """Return what a step gives up, also if an earlier update's rollback gives it back."""
+        if (present := self._view.service_named(step.spec.name)) is None:
+            return step.lost_storage
+        working = earlier_working_spec(self._view, present) or present.spec
+        regained = set(data_mounts(working).values())
+        return step.lost_storage | regained.difference(data_mounts(step.spec).values())
+
+    def _give_up_failed_hold(self) -> None:
+        """Once a held service has failed, skip what waits for it and undo its dependencies."""
+        failed = next(
+            (s for s in self._holding if s.phase is Phase.FAILED and s.awaits_canary), None
+        )
+        for name, service in self.services.items() if failed else ():
+            is_deferred = name in self._deferred and service.phase is Phase.WAITING
+            is_unpromoted = service.holds and service.awaits_canary
+            if failed and (is_deferred or is_unpromoted) and not service.is_done:
+                service.skip(f"{failed.name} {NOT_PROMOTED}")
+        if failed and all(map(self._is_unwritten, self._holding)):
+            for service in self.services.values():
+                is_dependency = service.precedes_promotion and not service.holds
+                if service.phase is Phase.SUCCEEDED and any(
+                    turns.is_beside_busy_member(service) for turns in self._turns.values()
+                ):
+                    continue
+                if is_dependency and is_undone_by_abort(self._view, service.step):
+                    service.undo(f"{failed.name} {NOT_PROMOTED}")
+
+    def _is_unwritten(self, held: ServiceDecider) -> bool:
+        """Whether a held service has its old spec, which needs no new dependency."""
+        present = held.service
+        is_old = present is None or not compare_specs(present.spec, held.step.spec)[0]
+        return held.awaits_canary and is_old
