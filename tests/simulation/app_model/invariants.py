@@ -33,6 +33,7 @@ def only_commands_and_automatic_rollbacks_change_specs(seen: Witness, write: Wri
         goes_back = "rollback" in given or any(
             c.canary in ("hold", "preview") for c in seen.open
         )
+        goes_back |= is_known and "abort" in given  # it rolls a promotion back
         is_named = not after or any(after.image in c.names for c in seen.open)
         is_kept = before and after and before.image == after.image
         if given.isdisjoint(RELEASING) or not (is_named or is_kept or goes_back):
