@@ -9,19 +9,20 @@ from msgspec.structs import replace
 from manager.apps.compose.app_spec import references_of
 from manager.apps.files.withheld import NONE_WITHHELD, Withheld, stand_ins
 from manager.apps.intents.kinds import ChangeValues, Intent
-from manager.apps.records.settings import VARIABLE, Settings, read_settings
+from manager.apps.records.settings import SECRET, VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.rollbacks import KeptSettings
 from manager.apps.render.target import Target
 from manager.apps.render.trust import prepared_changes, unattributed_setting, untrusted_setting
 from manager.apps.specs.service_specs import named
 from manager.apps.specs.shared_objects import Payloads
-from manager.apps.specs.spec_entries import payload_ids, with_payload_ids
+from manager.apps.specs.spec_entries import payload_ids, secret_ids, with_payload_ids
 from manager.apps.state.app_state import AppState, read_state
 from manager.apps.state.failed_values import judged_history
 from manager.store.encryption import Sealer
 from manager.view import View
 from shoal.model.apps.scale import is_same_spec
+from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.defaults import image_of
 from shoal.model.errors import FailedPrecondition, InvalidArgument, PermissionDenied
@@ -58,6 +59,8 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
             safe = kept.applied_to(spec, sources[spec.name], results[spec.name])
             results[spec.name] = replace(results[spec.name], spec=safe)
         notices += kept.notices()
+    for result in results.values() if target.deploy else ():
+        notices += _failed_secrets(before, after, result.spec)
     reconfigured = refresher.of_running() if target.deploy else {}
     return replace(
         _with_results(target, results, notices),
@@ -164,6 +167,20 @@ def _with_results(
         for name, result in results.items()
     }
     return replace(target, app=app, own_payloads=own, notices=tuple(notices))
+
+
+def _failed_secrets(before: AppState, after: AppState, spec: ServiceSpec) -> Iterator[str]:
+    """Name the failed secrets that a service gets because it has no earlier value to keep."""
+    running, ids = before.release.get(spec.name), secret_ids(spec)
+    had = secret_ids(running.service.spec) if running else {}
+    for key in sorted(after.settings.failed):
+        name = secret_name(app_of(spec.labels), key.name)
+        is_stored = ids.get(name) in ("", after.settings.stored.entries[key].value)
+        if key.kind == SECRET and is_stored and name not in had:
+            yield (
+                f"the stored value of secret {key.name} has failed, but {short_name(spec)} has"
+                f" no other value and gets it: correct it with `shoal secret set {key.name}`"
+            )
 
 
 def _check_not_built_in(before: AppState, after: AppState, spec: ServiceSpec) -> None:

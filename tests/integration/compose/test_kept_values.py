@@ -177,3 +177,20 @@ def test_restored_spec_gets_the_running_content(way):
         assert value_in(app, resolved(memory, spec, None)) == "better"
 
     with_app(test)()
+
+
+@with_app
+async def test_deploy_says_that_a_service_without_another_value_gets_a_failed_secret(app):
+    with_secret = 'services: {web: {image: "web:1", secrets: [key]}}'
+    await app.set_secret(key=b"good")
+    await app.deploy(with_secret)
+    fail_web_with(app, "bad")
+    assert not (await app.set_secret(key=b"bad")).succeeded
+    await app.deploy(with_secret)
+    assert "gets it" not in app.notices
+
+    app.cluster.start_fault = lambda _: None
+    await app.deploy('services: {web: {image: "web:2"}}')
+    await app.deploy(with_secret)
+    assert app.secrets("web") == {"key": b"bad"}
+    assert "secret key has failed, but web has no other value and gets it" in app.notices

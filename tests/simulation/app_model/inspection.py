@@ -84,9 +84,9 @@ class Inspector:
         if command.is_refused:
             return 1
         if command.name in (*DOCKER, "docker_scale", "dashboard_scale"):
-            return int(
-                any(w.after and w.after.has(CRASH, w.service) for w in self._seen.writes)
-            )
+            written = [(write.service, write.after) for write in self._seen.writes]
+            written += ((service, now.specs.get(service)) for service in command.asks)
+            return int(any(spec and spec.has(CRASH, service) for service, spec in written))
         if verdict := command.output and command.output[-1].get("Verdict"):
             return None if verdict.get("IsHeld") else int(not verdict["Succeeded"])
         if self._seen.alone and command.name in ("deploy", "edit", "rollback", "rollback_to"):
@@ -123,6 +123,7 @@ class Inspector:
                 if any(other.task == spec.task for other in having[TaskState.FAILED][key])
                 and not having[TaskState.RUNNING][key]
             },
+            exited=set(self._seen.exited),
             stopped={key for key, service in services.items() if is_stopped(view, service)},
             asleep={key for key, service in services.items() if is_asleep(view, service)},
             is_held=rollout["State"] == "held",

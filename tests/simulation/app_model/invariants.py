@@ -5,7 +5,7 @@ They use only what the `Witness` has seen, and neither the oracle nor the produc
 
 from collections.abc import Iterator
 
-from tests.simulation.app_model.specs import CRASH, ERRORS, JOBS
+from tests.simulation.app_model.specs import CRASH, CRON, JOBS
 from tests.simulation.app_model.witness import (
     RELEASING,
     SCALING,
@@ -25,7 +25,7 @@ def only_commands_and_automatic_rollbacks_change_specs(seen: Witness, write: Wri
     service, before, after = write
     given = {command.name for command in seen.open}
     is_known = write.brought <= seen.had.get(service, set())
-    if before and is_known and (before.has(CRASH, service) or before.has(ERRORS, service)):
+    if is_known and seen.is_failing(write):
         return
     if not given:
         yield "no command is running"
@@ -43,12 +43,16 @@ def only_commands_and_automatic_rollbacks_change_specs(seen: Witness, write: Wri
 
 
 def what_failed_returns_only_on_request(seen: Witness, write: Write) -> Broken:
-    """An automatic rollback of a service that has never worked has no better choice."""
-    proven = seen.proven.get(write.service, set())
-    if write.service not in seen.has_worked:
-        proven = seen.had.get(write.service, set())
-    named = {text for command in seen.open for text in command.names}
-    if unasked := (write.brought & seen.failed) - named - proven:
+    service, before, after = write
+    allowed = {text for command in seen.open for text in command.names}
+    allowed |= seen.proven.get(service, set())
+    if service not in seen.has_worked and seen.is_failing(write):
+        allowed |= seen.had[service]  # an automatic rollback has no better choice
+    if after and not (before and before.key):
+        allowed.add(after.key)  # the service needs the secret, and has no value to keep
+    if service == CRON and any(command.name == "rollback" for command in seen.open):
+        allowed |= seen.had[service]  # it fails no release that has left it unchanged
+    if unasked := (write.brought & seen.failed) - allowed:
         yield f"{unasked} has failed"
 
 
@@ -91,7 +95,7 @@ def a_command_that_exited_0_has_its_effect(seen: Witness, now: Rest) -> Broken:
                 yield f"{service} is {spec} after {last.name}"
         elif spec != spec._replace(**fields):
             yield f"{service} is {spec}, but {last.name} asked for {fields}"
-        elif last.name not in SCALING and not now.runs_its_spec(service):
+        elif (last.name in RELEASING or now.is_well) and not now.runs_its_spec(service):
             yield f"{service} is {spec}, but runs {now.running[service]}"
 
 
@@ -108,7 +112,8 @@ def a_rollback_ends_at_what_worked_or_was_named(seen: Witness, now: Rest) -> Bro
     if seen.fresh and (last := seen.fresh[-1]).name.startswith("rollback") and last.exit == 0:
         named = {text for command in seen.open for text in command.names}
         for service, spec in now.specs.items():
-            if spec.image not in named | seen.proven_before.get(service, set()):
+            worked = seen.proven_before.get(service, set())
+            if service != CRON and spec.image not in named | worked:
                 yield f"{service} is {spec}"
 
 
@@ -138,7 +143,7 @@ def an_unchanged_redeploy_restarts_nothing(seen: Witness, now: Rest) -> Broken:
     if not seen.is_repetition:
         return
     # Swarm runs a job at each update, and a cron job runs by itself.
-    reruns = JOBS if seen.alone.name == "stack_deploy" else ("report",)
+    reruns = JOBS if seen.alone.name == "stack_deploy" else (CRON,)
     if started := seen.started.difference(reruns):
         yield f"{started} got new tasks"
     if now.history[-1]["Version"] > seen.rest.history[-1]["Version"]:

@@ -3,7 +3,8 @@
 from typing import NamedTuple
 
 SERVICES = ("worker", "web")
-JOBS = ("migrate", "report", "seed")
+CRON = "report"
+JOBS = ("migrate", CRON, "seed")
 """A job, a cron job, and a service that becomes a job because its task exits with 0."""
 EXTRAS = ("cache", "queue", "seed")
 """The services that deploys add, remove and rename."""

@@ -10,7 +10,7 @@ from shoal.model.changes import Event
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
 from tests.simulation.app_model.cluster import Cluster, key_of
-from tests.simulation.app_model.specs import CRASH, ERRORS, JOBS, SILENT, Spec
+from tests.simulation.app_model.specs import CRASH, CRON, ERRORS, JOBS, SILENT, Spec
 
 Release = dict[str, tuple[str, ...]]
 """The `Spec.code` of each service."""
@@ -68,6 +68,7 @@ class Rest:
     specs: dict[str, Spec]
     running: dict[str, list[Spec]]
     crashed: set[str]
+    exited: set[str]
     stopped: set[str]
     asleep: set[str]
     is_held: bool
@@ -92,7 +93,7 @@ class Rest:
     @property
     def is_well(self) -> bool:
         """Whether every service has a spec that works, and runs nothing else."""
-        return not self.stopped and not any(
+        return not (self.stopped or self.exited) and not any(
             spec.has(CRASH, service)
             or spec.has(SILENT, service)
             or any(task.task != spec.task for task in self.running[service])
@@ -108,6 +109,7 @@ class Witness:
         fresh: the commands since the last rest, `writes` its writes, and `started` the
             services that got a task since.
         had: by service, its earlier images and values; `proven` has those that worked.
+        exited: the services that are no jobs, but whose tasks exit with 0.
         untried: the images and values that a service had while it needed no task.
         proven_before: what had worked, or was untried, when the last command began.
         has_worked: the services that have worked since they were last created.
@@ -129,6 +131,7 @@ class Witness:
         self.had: dict[str, set[str]] = {}
         self.proven: dict[str, set[str]] = {}
         self.proven_before: dict[str, set[str]] = {}
+        self.exited: set[str] = set()
         self.untried: set[str] = set()
         self.has_worked: set[str] = set()
         self.failed: set[str] = set()
@@ -173,12 +176,18 @@ class Witness:
             return None
         return next((old for old in reversed(self.worked) if old != self.rest.release), None)
 
+    def is_failing(self, write: Write) -> bool:
+        """Whether a write replaces a spec that calls for an automatic rollback."""
+        service, before, after = write
+        is_bad = before and (before.has(CRASH, service) or before.has(ERRORS, service))
+        return bool(after and (is_bad or service in self.exited))
+
     def begin(self, command: Command) -> None:
         self.open.append(command)
         self.fresh.append(command)
         self.failed -= command.names & self._crashed_values
         for key, service in self._cluster.services().items():
-            if key == "report" or is_stopped(self._cluster.memory, service):
+            if key == CRON or is_stopped(self._cluster.memory, service):
                 self.untried.update(
                     Write(key, None, self._cluster.described(service.spec)).brought
                 )
@@ -264,6 +273,8 @@ class Witness:
             write = Write(key, *specs)
             self.writes.append(write)
             self.on_write(write)
+            if after is None or after.job_status is not None:
+                self.exited.discard(key)
             self.had.setdefault(key, set()).update(write.brought)
             if after is None:
                 self.has_worked.discard(key)
@@ -282,6 +293,8 @@ class Witness:
                 self.failed.add(image)
             elif image in self.proven.get(service, ()):
                 self._crashed_values.update(v for v in values if v.startswith(CRASH))
+        elif task.status.state is TaskState.COMPLETE and task.job_iteration is None:
+            self.exited.add(service)
         elif task.status.state is TaskState.RUNNING:
             asyncio.get_running_loop().call_later(_PROOF_SECONDS, self._prove, service, task)
 
