@@ -130,7 +130,8 @@ class Driver:
         steps = (self._writer.stored() or self._rollout).services.items()
         if deployed := {n for n, s in steps if s.resets_edits and phases[n] is Phase.SUCCEEDED}:
             records = AppRecords(self._operations, self._clock, self._rollout.app)
-            await records.forget_edits(deployed, {name for name, s in steps if s.keeps_scale})
+            unscaled = {name for name, step in steps if step.keeps_scale}
+            await records.forget_edits(deployed, unscaled, self._rollout.created_at)
         # The admin who added a git source has agreed that its deploys turn the ingress on.
         with acting_as(SHOAL if is_from_git(caller := self._rollout.caller) else caller):
             check = None if has_failed else await self._checked(shell)

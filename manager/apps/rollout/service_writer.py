@@ -110,8 +110,7 @@ class ServiceWriter:
 
         def decide() -> Group:
             view, now = self._memory, self._clock.now()
-            present = view.service_named(step.spec.name)
-            changed = None
+            present, changed = self._present(step), None
             if present is None or step.action is not Action.KEEP:
                 if present is not None:
                     self._check_not_overridden(step, present)
@@ -143,6 +142,13 @@ class ServiceWriter:
         await self.commit(decide)
         if self._starts:
             self._stopped.discard(step.spec.name)
+
+    def _present(self, step: ServiceStep) -> Service | None:
+        """Return the step's service. Only one that the step creates may be missing."""
+        present = self._memory.service_named(step.spec.name)
+        if present is None and step.action in (Action.UPDATE, Action.KEEP):
+            raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
+        return present
 
     async def restore_credentials(self, step: ServiceStep) -> None:
         """Restore a rolled-back service's credentials for its previous image."""

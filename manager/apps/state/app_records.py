@@ -115,8 +115,10 @@ class AppRecords:
 
         await self._write(decide)
 
-    async def forget_edits(self, services: Collection[str], unscaled: Collection[str]) -> None:
-        """Forget the edits of services that match the project again.
+    async def forget_edits(
+        self, services: Collection[str], unscaled: Collection[str], until: datetime
+    ) -> None:
+        """Forget the edits, up to `until`, of services that match the project again.
 
         Manual scaling is kept for `unscaled` services, whose Compose file sets no replicas.
         """
@@ -128,6 +130,7 @@ class AppRecords:
                 edit
                 for edit in edits_of(self._memory, self._app)
                 if edit.service not in services
+                or edit.time > until
                 or (edit.setting == REPLICAS and edit.service in unscaled)
             )
             return storing_edits(self._memory, self._app, kept, self._clock.now())
