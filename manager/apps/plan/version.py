@@ -82,7 +82,7 @@ class VersionPlan:
             state = VersionState.SUPERSEDED if state is VersionState.UNFINISHED else state
             history = history.with_version(replace(version, state=state))
         version = self._new_version()
-        return _without_skipped(history).with_version(version, self._facts(version))
+        return history.with_version(version, self._facts(version))
 
     def _repeated(self, last: AppVersion, *, changes_services: bool) -> History:
         facts = self._history.facts(last)
@@ -182,19 +182,6 @@ class VersionPlan:
         if any(DOMAIN_FROM_FLAG in side.labels for side in (before, spec)):
             before, spec = without_domains(before), without_domains(spec)
         return is_same_spec(before, spec)
-
-
-def _without_skipped(history: History) -> History:
-    """Forget the untried specs of services that are back at their working ones."""
-    for version in history.versions:
-        facts = history.facts(version)
-        left = (
-            n
-            for n in facts.untried
-            if not is_same_spec(history.working(n), history.live.get(n))
-        )
-        history = history.with_version(version, replace(facts, untried=tuple(left)))
-    return history
 
 
 def _source_of(intent: Intent) -> str:

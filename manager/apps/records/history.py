@@ -10,7 +10,7 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from shoal.model.apps.journal import SpecEntry
+from shoal.model.apps.journal import Outcome, SpecEntry, Writer
 from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
 from shoal.model.apps.scale import are_same_specs, is_same_spec
 from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
@@ -105,14 +105,13 @@ class History(Struct, frozen=True, kw_only=True):
             return self._accepted_scheduled(spec)
         if found is None or is_same_spec(found, spec):
             return spec
-        for version in self.versions:
-            if version.state is VersionState.DEPLOYED and name in self.facts(version).untried:
-                if is_same_spec(version.services[name], spec):
-                    return spec
-                if version.number > self.ledger.working[name]:
-                    found = version.services[name]
-            elif version.state is VersionState.FAILED and self._may_blame_values(version, name):
-                found = self.working(name) or spec  # the untried values may be the cause
+        for entry in reversed(self.journals[name]):
+            if entry.outcome in (Outcome.WORKED, Outcome.FAILED) or entry.by is Writer.UNDO:
+                break
+            version = self.numbered(entry.app_version)
+            is_deployed = version is not None and version.state is VersionState.DEPLOYED
+            if version is not None and is_deployed and name in self.facts(version).untried:
+                return spec if entry is self.journals[name][-1] else version.services[name]
         return found
 
     def _accepted_scheduled(self, spec: ServiceSpec) -> ServiceSpec:
@@ -133,14 +132,6 @@ class History(Struct, frozen=True, kw_only=True):
                 if not any(is_same_spec(one, other) for other in doubtful)
             ),
             spec,
-        )
-
-    def _may_blame_values(self, version: AppVersion, name: str) -> bool:
-        """Whether a failed version ran an override of the service, or its working code."""
-        facts = self.facts(version)
-        return name in facts.awaited or (
-            name not in facts.untried
-            and self.release(version).get(name) == self.release_number(self.working(name))
         )
 
     def worked(self) -> list[AppVersion]:

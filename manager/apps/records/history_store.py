@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from manager.apps.records.adoption import adopted_history
 from manager.apps.records.history import History
 from manager.apps.records.journal_outcomes import with_outcomes
-from manager.apps.records.overrides import with_overrides
+from manager.apps.records.overrides import with_overrides, with_overtaken
 from manager.apps.records.versions import running_rollout, stored_versions
 from manager.store.codec import encode_object
 from manager.view import View
@@ -21,9 +21,12 @@ VERSION_BYTES = 1 << 20
 def read_history(view: View, app: str) -> History:
     """Return the stored history, with what the services' journals have added since."""
     stored = with_outcomes(view, adopted_history(view, app))
-    history = with_overrides(view, stored)
-    if history.last_number != stored.last_number:
-        return _trimmed(view, with_outcomes(view, history))
+    if (history := with_overrides(view, stored)) is not stored:
+        history = with_outcomes(view, history)
+    if (overtaken := with_overtaken(view, history)) is not history:
+        history = overtaken if running_rollout(view, app) else with_outcomes(view, overtaken)
+    if history is not stored:
+        return _trimmed(view, history)
     for last in history.versions[-1:]:
         is_scaled = last.services != history.live and are_same_specs(
             last.services, history.live

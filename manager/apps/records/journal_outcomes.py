@@ -13,7 +13,7 @@ from manager.orchestration.orchestrator.spec_journal import working_spec
 from manager.view import View
 from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.ledger import VersionFacts
-from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.defaults import job_schedule
 from shoal.model.spec.service import ServiceSpec
@@ -105,6 +105,14 @@ def _failed_services(history: History, version: AppVersion) -> tuple[str, ...]:
     )
 
 
+def _has_worked_since(history: History, version: AppVersion, name: str) -> bool:
+    """Whether a spec that a version has taken over went on to work, even if it is gone now."""
+    entries = history.journals.get(name, ())
+    earlier = [entry for entry in entries if entry.app_version < version.number > entry.after]
+    worked = [entry.digest for entry in earlier[-1:] if entry.outcome is Outcome.WORKED]
+    return bool(worked) and worked == [spec_digest(version.services[name])]
+
+
 def _without_proven(history: History, version: AppVersion) -> VersionFacts:
     facts, release = history.facts(version), history.release(version)
 
@@ -114,7 +122,8 @@ def _without_proven(history: History, version: AppVersion) -> VersionFacts:
     def is_proven(name: str) -> bool:
         if name in facts.awaited:
             return has_worked(name) or outcome_in(history, version, name) in _GOOD
-        return release[name] == history.release_number(history.working(name))
+        is_working = release[name] == history.release_number(history.working(name))
+        return is_working or _has_worked_since(history, version, name)
 
     unproven = tuple(name for name in facts.unproven if not is_proven(name))
     return replace(

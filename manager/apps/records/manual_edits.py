@@ -73,18 +73,26 @@ def with_edit(
 ) -> tuple[ManualEdit, ...]:
     """Return `edits` plus an entry for each setting that `change` modifies.
 
-    Edits in effect before the change are kept, because the update may be rolled back.
+    Earlier edits are kept even if they are not in effect, because a rollback may restore them.
     """
     before, after = change
     spec = before or after
     if spec is None:
         return tuple(edits)
     old, new = _digests(before), _digests(after)
-    kept = [edit for edit in edits if edit.service != spec.name or _is_in_effect(edit, old)]
-    originals = {edit.setting: edit.original for edit in kept if edit.service == spec.name}
+    kept = list(edits)
+    originals = {
+        e.setting: e.original for e in kept if e.service == spec.name and _is_in_effect(e, old)
+    }
     for setting in sorted(old | new) if before and after else (EXISTENCE,):
         previous, value = old.get(setting, ""), new.get(setting, "")
         original = originals.get(setting, previous)
+        if value != previous:
+            kept = [
+                e
+                for e in kept
+                if (e.service, e.setting, e.value) != (spec.name, setting, value)
+            ]
         if value not in (previous, original):
             kept.append(
                 ManualEdit(

@@ -6,13 +6,14 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.records.history import History, is_of_settings
+from manager.apps.records.history_store import read_history
 from manager.apps.records.rollback_choice import is_after_failure
 from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.spec_journal import marked
 from manager.view import View
 from shoal.model.apps.journal import Outcome
-from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED
+from shoal.model.apps.ledger import ANSWERED, FAILED, SUCCEEDED, Attempt
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.changes import Change
@@ -84,10 +85,10 @@ def with_verdict(
         )
         if rollout.is_of_settings:
             return history
-        if (
-            has_failed and state is VersionState.DEPLOYED
-        ):  # the cluster's fault: nothing to undo
-            return history.with_attempt(FAILED)
+        # It was the cluster's fault, or a client's version hides the failure.
+        newest = read_history(view, history.app).last_number
+        if has_failed and (state is VersionState.DEPLOYED or newest > version.number):
+            return history.with_ledger(attempt=Attempt(newest, FAILED))
         return history.with_ledger(attempt=None)
     if not rollout.starts:
         return history

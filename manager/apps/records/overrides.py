@@ -1,6 +1,6 @@
 """What Engine API clients have changed since an app's newest stored version. Pure.
 
-It counts as one more version, which is stored just before the app's next change.
+It counts as a version, which is stored just before the app's next change.
 """
 
 from collections.abc import Collection
@@ -13,48 +13,67 @@ from manager.apps.records.journal_outcomes import unproven_services
 from manager.apps.records.versions import next_version, running_rollout
 from manager.orchestration.orchestrator.spec_journal import spec_of
 from manager.view import View
-from shoal.model.apps.journal import SpecEntry, Writer
+from shoal.model.apps.journal import Writer
 from shoal.model.apps.ledger import VersionFacts
-from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec_differences import differing_services
 
 
 def with_overrides(view: View, history: History) -> History:
-    """Add the unstored version, if there is one. Its outcome is still open.
+    """Add the clients' unstored version, if there is one. Its outcome is still open.
 
-    It has the specs that the clients wrote, also those that were rolled back since.
+    It has the specs that the services had after their writes, whatever became of them.
     """
-    specs, before, awaited = dict(history.live), dict(history.live), list[str]()
+    number = history.last_number + 1
+    specs, before, awaited = dict[str, ServiceSpec](), dict[str, ServiceSpec](), list[str]()
     for service in view.services_of_app(history.app):
-        name, entries = service.spec.name, history.journals[service.spec.name]
-        old = [entry for entry in entries if not _is_unstored(history, entry)]
-        written = [entry for entry in entries[len(old) :] if entry.by is not Writer.UNDO]
-        if written and written[-1].by is Writer.CLIENT:
-            specs[name] = spec_of(view, service, entries, written[-1]) or service.spec
-            awaited.append(name)
-        elif history.holder(service.spec) is None:  # a deploy has taken its version's number
-            awaited.append(name)
-        elif len(old) == len(entries):
+        name, journal = service.spec.name, history.journals[service.spec.name]
+        entries = [entry for entry in journal if entry.after != number]
+        old = [entry for entry in entries if entry.app_version != number]
+        written = [e for e in entries if e.app_version == number and e.by is Writer.CLIENT]
+        if not (written or old):  # a rollout has created it since
             continue
-        previous = spec_of(view, service, entries, old[-1]) if old else None
-        del before[name]
-        if base := history.holder(previous) or most_similar(history, specs[name]):
+        spec = specs[name] = (
+            spec_of(view, service, journal, (written or old)[-1]) or service.spec
+        )
+        if not written and history.holder(spec):  # else a deploy took its version's number
+            before[name] = spec
+            continue
+        awaited.append(name)
+        previous = spec_of(view, service, journal, old[-1]) if written and old else None
+        if base := history.holder(previous) or most_similar(history, spec):
             before[name] = base.services[name]
-    is_known = any(
-        are_same_specs(one, specs)
-        for one in (before, *(v.services for v in history.versions[-1:]))
-    )
-    if is_known and not awaited and not (specs and _has_removals(view, history)):
+    if not (awaited or (specs and _has_removals(view, history))):
         return history
-    return _with_version(view, history, before, specs, awaited)
+    return history.with_version(*_version(view, history, before, specs, awaited))
 
 
-def _is_unstored(history: History, entry: SpecEntry) -> bool:
-    """Whether the newest version lacks a write: a client's, or one that it has overtaken."""
-    if entry.after != history.last_number or entry.app_version == entry.after:
-        return False
-    return entry.app_version > entry.after or history.versions[-1].source == ENGINE_API
+def with_overtaken(view: View, history: History) -> History:
+    """Add a version for what an earlier deploy has changed since the clients' last one."""
+    if not history.versions or (last := history.versions[-1]).source != ENGINE_API:
+        return history
+    newest = {name: entries[-1] for name, entries in history.journals.items()}
+    later = {
+        name: entry.app_version
+        for name, entry in newest.items()
+        if entry.app_version < entry.after == last.number
+        if not is_same_spec(last.services.get(name), history.live[name])
+    }
+    if not later:
+        return history
+    before = {name: spec for name, spec in history.live.items() if name not in later}
+    before |= {name: spec for name, spec in last.services.items() if name in later}
+    version, facts = _version(view, history, before, history.live, ())
+    behind, running = set(facts.behind), history.release_of(history.live)
+    for deploy in filter(None, map(history.numbered, set(later.values()))):
+        new = {name for name, one in history.release(deploy).items() if one == deploy.number}
+        if reached := {name for name in new if running.get(name) == deploy.number}:
+            lacking = {n for n in new & newest.keys() if newest[n].by is not Writer.CLIENT}
+            behind = (behind | lacking) - reached
+    version = replace(version, state=VersionState.UNFINISHED)
+    return history.with_version(version, replace(facts, behind=tuple(sorted(behind))))
 
 
 def _was_written(version: AppVersion) -> bool:
@@ -70,9 +89,9 @@ def _has_removals(view: View, history: History) -> bool:
     return not lasting <= history.live.keys()
 
 
-def _with_version(
+def _version(
     view: View, history: History, before: Specs, specs: Specs, awaited: Collection[str]
-) -> History:
+) -> tuple[AppVersion, VersionFacts]:
     updated_at = max(service.updated_at for service in view.services_of_app(history.app))
     version = next_version(view, history.app, history.versions, ENGINE_API, updated_at, specs)
     for last in [v for v in history.versions if _was_written(v)][-1:]:
@@ -100,4 +119,4 @@ def _with_version(
     )
     state = VersionState.UNFINISHED if awaited else VersionState.DEPLOYED
     changes = tuple(differing_services(before, specs))
-    return history.with_version(replace(version, state=state, changes=changes), facts)
+    return replace(version, state=state, changes=changes), facts

@@ -98,7 +98,7 @@ def journaled(
     entry = SpecEntry(
         by=Writer.ROLLOUT if rollout else Writer.CLIENT,
         digest=spec_digest(after.spec),
-        after=last,
+        after=_newest_version(view, app) if rollout else last,
         app_version=rollout.app_version if rollout else last + 1,
         rollout=rollout.uid if rollout else "",
     )
@@ -122,7 +122,7 @@ def undone(
     entry = SpecEntry(
         by=Writer.UNDO,
         digest=spec_digest(after.spec),
-        after=_last_version(view, app),
+        after=_newest_version(view, app),
         app_version=closed.app_version,
     )
     return _appending(view, before, after, entries, entry)
@@ -181,6 +181,14 @@ def _appending(
 
 def _last_version(view: View, app: str) -> int:
     return max((version.number for version in view.all_keyed(AppVersion, app)), default=0)
+
+
+def _newest_version(view: View, app: str) -> int:
+    """Return the last version's number, or that of the clients' unstored one."""
+    last = _last_version(view, app)
+    journals = (view.keyed(SpecJournal, journal_key(one)) for one in view.services_of_app(app))
+    entries = (entry for journal in filter(None, journals) for entry in journal.entries[-2:])
+    return last + any(entry.app_version == last + 1 for entry in entries)
 
 
 def _storing(view: View, service: Service, entries: Entries) -> tuple[Change, ...]:

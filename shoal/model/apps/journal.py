@@ -40,7 +40,7 @@ class SpecEntry(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
 
     Attributes:
         digest: of the spec, without replicas and restarts.
-        after: the app's newest stored version at the time of the write.
+        after: the app's newest version before the write. For a client, the newest stored one.
         app_version: the version that the write belongs to. That of a client is stored later.
         rollout: the `uid` of the rollout that wrote it.
         spec: only if neither the service nor that version has it, and if it is not too large.

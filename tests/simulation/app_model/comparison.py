@@ -10,7 +10,7 @@ from shoal.model.git.sources import GitBranch
 from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState, UpdateState
 from tests.simulation.app_model.cluster import Cluster
-from tests.simulation.app_model.owner import Owner, release_of
+from tests.simulation.app_model.owner import Owner
 from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.app_model.specs import CRASH, JOBS, SERVICES
 from tests.simulation.app_model.witness import Rest
@@ -73,9 +73,7 @@ def compare_at_rest(owner: Owner, now: Rest) -> None:
     state, history = now.verdict, now.history
     model.observe("the stored verdict", state, lambda app: "held" if app.steps else app.verdict)
     _compare_commit(owner, state)
-    kept = set(map(release_of, history))
-    model.observe("the lost releases", set(), lambda app: set(app.worked) - kept)
-    model.apply(methodcaller("forget", kept))
+    owner.compare_history(history)
     for name, setting in now.settings.items():
         found = set(setting["Pending"]), setting["Failed"]
         model.observe(

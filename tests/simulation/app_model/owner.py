@@ -5,6 +5,7 @@ import itertools
 import json
 from collections.abc import Callable
 from hashlib import sha256
+from operator import methodcaller
 from urllib.parse import quote
 
 import msgspec
@@ -30,7 +31,7 @@ from tests.simulation.app_model.specs import (
     Shape,
     Spec,
 )
-from tests.simulation.app_model.state import Release
+from tests.simulation.app_model.versions import Release
 from tests.simulation.app_model.witness import Command, Witness, Write, images_of
 
 APP_PATH = "/shoal/v1/apps/shop"
@@ -131,10 +132,11 @@ class Owner:
 
     async def rollback_to(self, back) -> None:
         entries = await self.get(f"{APP_PATH}/history")
+        self.compare_history(entries)
         entry = [e for e in entries if SILENT not in str(e["Images"])][-1 - back :][0]
         self._ask({service: {"image": image} for service, image in images_of(entry).items()})
         body = {"Version": entry["Version"]}
-        await self._send("rollback", body, App.rollback_to, release_of(entry))
+        await self._send("rollback", body, App.rollback_to, entry["Version"])
 
     async def promote(self) -> None:
         await self._send("promote", {}, App.promote)
@@ -250,8 +252,11 @@ class Owner:
             (path, spec), old = await self._inspect(service), self.cluster.described(previous)
             self._ask({service: {"image": old.image}})
             self.command.names = set(old.task)
+            restarts = previous.task_template.force_update != spec["TaskTemplate"].get(
+                "ForceUpdate", 0
+            )
             await self._send(
-                f"{path}&rollback=previous", spec, App.docker_rollback, service, old
+                f"{path}&rollback=previous", spec, App.docker_rollback, service, old, restarts
             )
 
     async def change_leader(self, gap=0) -> None:
@@ -311,6 +316,18 @@ class Owner:
                 old = self.cluster.described(service.spec)
                 self.on_plan(Write(key, old, Spec(self._images[key])), risks)
 
+    def compare_history(self, entries: list[dict]) -> None:
+        if self.shape.free:
+            return
+        states = {"held": "unfinished", "partial": "deployed"}
+        found = [
+            (e["Version"], release_of(e), states.get(e["State"], e["State"])) for e in entries
+        ]
+        self.model.observe("the lost releases", set(), methodcaller("lost", found))
+        self.model.observe("the last versions", found[-3:], methodcaller("listed", -3))
+        self.model.apply(methodcaller("forget", [number for number, _, _ in found]))
+        self.model.observe("the versions", found, methodcaller("listed", 0))
+
     async def _inspect(self, service: str) -> tuple[str, dict]:
         found = await self.get(f"/services/shop_{service}")
         return _update_path(found), found["Spec"]
@@ -350,7 +367,12 @@ class Owner:
             await self.client
             self.model.let_time_pass()
             is_sure = self.output[-1]["Verdict"]["Succeeded"]
-        self.model.apply(lambda app: (is_sure or app.maybe()) and change(app, service))
+        self.model.apply(
+            lambda app: (
+                (is_sure or app.maybe("a failed start may have started it"))
+                and change(app, service)
+            )
+        )
 
     async def _send(
         self, path: str, body: dict | None, rule: Callable | None = None, *given, method="POST"

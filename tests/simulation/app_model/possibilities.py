@@ -58,7 +58,7 @@ def _outcomes(state: App, change: Callable[..., object], *arguments: object) -> 
     """Apply a change to copies of a state, once for each series of answers to `maybe`."""
     untried, planned, given = [[]], [], []
 
-    def maybe() -> bool:
+    def maybe(_reason: str) -> bool:
         if not planned:
             untried.append([*given, True])
         given.append(planned.pop(0) if planned else False)
@@ -67,4 +67,5 @@ def _outcomes(state: App, change: Callable[..., object], *arguments: object) -> 
     while untried:
         planned, given, new = untried.pop(), [], state.copy(maybe)
         change(new, *arguments)
+        new.settle()
         yield new

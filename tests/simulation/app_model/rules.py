@@ -1,12 +1,13 @@
 """What each command does according to the seven rules of `docs/concepts/releases.md`.
 
-This module, `state` and `specs` are the oracle, and import no product code.
+This module, `state`, `versions` and `specs` are the oracle, and import no product code.
 """
 
 from collections.abc import Iterator, Mapping
 
-from tests.simulation.app_model.specs import CRASH, REACHES, SERVICES, Spec
-from tests.simulation.app_model.state import HOLDS, UNWRITTEN, Release, State
+from tests.simulation.app_model.specs import REACHES, SERVICES, Spec
+from tests.simulation.app_model.state import HOLDS, UNWRITTEN, State
+from tests.simulation.app_model.versions import NONE, Release, Version, Versions, is_same
 
 
 class App(State):
@@ -21,9 +22,22 @@ class App(State):
 
     def is_partly_updated(self) -> bool | None:
         """Rule 7."""
-        if self.steps or self._is_half_way() or self._may_be_mix():
+        if self.steps or self._is_half_way():
             return None
-        return self.is_mix or self._has_mixed_values()
+        worker, web = self.specs.values()
+        return bool(self.versions.behind(self.specs)) or (worker.DB, worker.key) != (
+            web.DB,
+            web.key,
+        )
+
+    def listed(self, first: int) -> list[tuple[int, Release, str]]:
+        return [
+            (version.number, version.release, version.state)
+            for version in self.versions[first:]
+        ]
+
+    def lost(self, listed: list[tuple[int, Release, str]]) -> set[Release]:
+        return self.versions.kept() - {release for _, release, _ in listed}
 
     def _is_half_way(self) -> bool:
         """Whether an update is paused or stopped, so that old tasks may be left."""
@@ -35,10 +49,9 @@ class App(State):
         specs = {s: self._with_pending(s)._replace(image=images[s]) for s in SERVICES}
         if replicas:
             specs = {s: spec._replace(replicas=replicas) for s, spec in specs.items()}
-        if self._begin("deploy", specs, canary):
-            self._want(specs)
-        elif self.is_achieved or self.maybe():  # or an earlier deploy ends last
-            self.attempt = "refused"
+        if not self._begin("deploy", specs, canary):
+            self._store_history()
+            self.attempt = "failed"
 
     def push(self, release: Release) -> None:
         self.tried = () if self.from_git else self.tried
@@ -63,118 +76,103 @@ class App(State):
         needed = {}
         if self.shape.depends and service == "web":
             needed["worker"] = self._without_failed("worker", self.specs["worker"])
-        if self._begin("edit", needed | specs, canary):
-            self._want(specs)
+        self._begin("edit", needed | specs, canary)
 
     def rollback(self) -> None:
-        """Rule 2."""
-        if not self._is_after_failure():
-            choices = [release for release in self.worked if release != self.release]
-        elif (
-            self.is_rollback
-            and not self.is_achieved
-            and (self.command == "rollback" or (self.verdict != "succeeded" and self.maybe()))
+        """Rule 2. It is refused if it has nothing to do, except once after a failure."""
+        before = vars(self.copy(self.maybe))
+        if (version := self._way_back()) is not None:
+            self.rollback_to(version.number)
+        if version is None or (
+            self._is_idle() and not self._is_answer(version, before["has_crash"])
         ):
-            choices = [self.wanted]
-        else:
-            choices = self.worked
-        has_failed = self.is_rollback and not (self.is_achieved or self.steps)
-        is_repeated = self.attempt == "answered" or (has_failed and self.maybe())
-        if not choices or (is_repeated and self._is_idle(choices[-1])):
-            self.is_refused = True
-        else:
-            self.rollback_to(choices[-1])
+            self.__dict__ = before | {"is_refused": True}
 
-    def _is_after_failure(self) -> bool:
-        return not self.is_achieved or bool(self.attempt) or self._has_failed_spec()
+    def _way_back(self) -> Version | None:
+        last, worked = self.versions[-1], self.worked()[::-1]
+        if (last.source, last.state) == ("rollback", "unfinished"):
+            return last
+        others = [
+            version for version in worked if version.code != self.versions.code_of(self.specs)
+        ]
+        has_doubtful_values = any(self.specs[s].task != self.accepted(s).task for s in SERVICES)
+        if self.is_after_failure() or (has_doubtful_values and not others):
+            return next(iter(worked), None)
+        return next(iter(others), None)
 
-    def _is_idle(self, release: Release) -> bool:
-        """Whether a rollback has nothing to do, not even to end a rollout or a stop."""
-        if release != self.release or any(self._running(s) != self.specs[s] for s in SERVICES):
+    def _is_idle(self) -> bool:
+        changes = any(self._changes(s, step.spec) for s, step in self.steps.items())
+        return not (changes or self.stopped or self.versions[-1].state == "unfinished")
+
+    def _is_answer(self, restored: Version, has_crash: bool) -> bool:
+        """Whether a rollback that changes nothing succeeds."""
+        last = self.versions.last_change
+        is_unreached = last.source == "rollback" and last.code != restored.code
+        if is_unreached and has_crash and not self.attempt:
             return False
-        is_open = self.steps or self.stopped or self.verdict == "failed" or self._is_half_way()
-        return not (is_open or self._has_mixed_values()) or self.maybe()
+        return self.is_after_failure() and self.attempt != "answered"
 
-    def _has_mixed_values(self) -> bool:
-        worker, web = self.specs.values()
-        return (worker.DB, worker.key) != (web.DB, web.key)
-
-    def _has_failed_spec(self) -> bool:
-        return any(
-            spec.task != self.accepted[s].task
-            and ((self.health[s] == "broken" and s not in self.steps) or self.maybe())
-            for s, spec in self.specs.items()
-        )
-
-    def rollback_to(self, release: Release) -> None:
-        specs = {
-            service: self._running(service)._replace(image=image)
-            for service, image in zip(SERVICES, release, strict=True)
-        }
-        attempt = "answered" if self._is_after_failure() and self._is_idle(release) else ""
-        is_calm = not self._is_after_failure() and specs == self.specs
-        self._begin("rollback", specs, "skip")
-        behind = frozenset() if release in self.worked else self.asked.get(release)
-        if behind is None:  # no command has asked for this release
-            behind = frozenset(service for service in SERVICES if self.maybe())
-        is_known = release in (self.release, self.wanted)
-        self._want(specs)
-        self.asked[release], self.attempt = behind, attempt
-        self.is_achieved = is_calm and self.maybe()  # it may only start what was stopped
-        self.is_rollback = not is_known or self.maybe()  # or it adds no version
+    def rollback_to(self, number: int) -> None:
+        version = self.versions.numbered(number)
+        specs = {s: self._running(s)._replace(image=version.specs[s].image) for s in SERVICES}
+        self._begin("rollback", specs, "skip", version)
 
     def docker_update(self, service: str, spec: Spec) -> None:
-        earlier, is_open = self.wanted, not self.is_achieved
-        if self.is_mix and self.maybe():  # the update may be rolled back to this mix
-            self.asked[self.release] = self._behind()
-        self._want({service: spec})
-        if is_open and self.maybe():  # two quick updates are one release
-            self.asked.pop(earlier, None)
-        self._override(service, spec, is_known=spec.has(CRASH, service))
-
-    def docker_rollback(self, service: str, spec: Spec) -> None:
-        """Taking back one service of an unsuccessful change may leave a mix."""
-        if spec == self.specs[service]._replace(replicas=spec.replicas) and self.maybe():
-            self.docker_scale(service, spec.replicas)
-            return
-        is_new = spec.image != self.specs[service].image
-        is_calm = self.is_achieved and self.verdict == "succeeded" and not self.attempt
-        if (is_new and is_calm) or self.maybe():
-            self._want({service: spec} if is_new else {})
+        """A waiting step goes on only if it has nothing to revert. Any change ends a canary."""
+        behind, awaited = self.versions.behind(self.specs), frozenset({service})
+        may_join = self.batch and service not in self.batch and not self.is_provisional
+        if may_join and self.maybe("updates within two seconds are one version"):
+            *earlier, last = self.versions
+            self.versions, self.batch = Versions(earlier), self.batch | awaited
+            behind, awaited = last.behind, last.awaited | awaited
         else:
-            self.stays_failed = not self.is_achieved and self.maybe()
-        self._override(service, spec, is_known=True)
-        self.reverted |= {service}
-        self.health[service] = "trial"
-
-    def _override(self, service: str, spec: Spec, *, is_known: bool) -> None:
-        """A step may go on if it has nothing to revert. Any change ends a canary."""
-        if (step := self.steps.get(service)) and step.phase != "done":
-            keeps = is_known and step.phase == "waiting" and not self._is_unwritten(service)
-            is_harmless = keeps or (step.spec.task == spec.task and step.phase != "canary")
-            if not (is_harmless and self.maybe()):
+            last, self.batch, self.is_provisional = None, awaited, False
+        specs = self.specs | {service: spec}
+        self._add_version(
+            "docker",
+            specs,
+            behind - ({service} if spec.image != self.specs[service].image else NONE),
+            awaited=awaited,
+            unproven=awaited | self._unproven(specs),
+            crashed=last.crashed if last else NONE,
+        )
+        if (step := self.steps.get(service)) and step.phase not in ("done", "failed"):
+            if step.phase == "canary":
                 self._interrupt(service)
-        self._write(service, spec)
+            elif step.spec.task != spec.task:
+                self._fail_step(service)
+        self._write(service, spec, self.versions[-1].number)
         self.start(service)
+
+    def docker_rollback(self, service: str, spec: Spec, restarts: bool) -> None:
+        was_written = self._phase(service) == "written"
+        if not is_same(spec, self.specs[service]):
+            self.docker_update(service, spec)
+            if was_written:  # it counts as a rollback of that update
+                self._fail_step(service, is_blamed=not self.steps[service].is_kept)
+        else:
+            self.docker_scale(service, spec.replicas)
+            if restarts:
+                self.restart(service)
+        self.reverted |= {service}
 
     # Commands that change settings: rule 3
 
     def store(self, values: Mapping[str, str]) -> None:
-        is_same = values.items() <= self.stored.items()
+        """What has failed the running rollout counts as failed until that ends."""
+        self._store_history()
         self.stored |= values
-        self.retried -= set() if is_same else set(values)
-        if not (is_same and self.has_failure and self.maybe()):  # that verdict comes later
-            self.failed -= set(values)
+        self.failed -= set(values)
+        self._blame_steps()
 
     def configure(self, values: Mapping[str, str], canary: str) -> None:
         """Set values and roll them out. Without any, this is `env apply`."""
         if self.command != "settings" and any(map(self._is_unwritten, self.steps)):
             self.is_refused = True
             return
-        if self.is_mix:
-            self.asked[self.release] = self._behind()
         before = dict(self.stored), self.failed
-        self.store(values or self.stored)
+        self.stored |= values
+        self.failed -= set(values or self.stored)
         specs = {service: self._with_pending(service) for service in SERVICES}
         if "domain" in values:
             coming = {s: self.steps[s].spec for s in self.steps if self._phase(s) in UNWRITTEN}
@@ -186,22 +184,33 @@ class App(State):
             for service, spec in specs.items()
             if spec != self.specs[service]
             or self._is_retried(service, values or self.stored)
-            or ((self.health[service] == "trial" or service in self.steps) and self.maybe())
+            or self._is_unfinished(service)
         }
-        if (specs or canary in HOLDS) and not self._begin("settings", specs, canary):
+        if not (specs or canary in HOLDS):
+            self._store_history()
+        elif not self._begin("settings", specs, canary):
             self.stored, self.failed = before
-        elif specs and self.stored == before[0]:
-            self.retried |= before[1] - self.failed
+        self._blame_steps()
+
+    def _is_unwritten(self, service: str) -> bool:
+        step = self.steps[service]
+        is_waiting = step.phase in UNWRITTEN and not step.is_kept
+        return is_waiting or not is_same(step.spec, self.specs[service])
+
+    def _is_unfinished(self, service: str) -> bool:
+        step = self.steps.get(service)
+        is_updating = self.health[service] == "trial" and service not in self.stopped
+        return is_updating or bool(step and not step.is_kept and step.phase != "failed")
 
     def _is_retried(self, service: str, values: Mapping[str, str]) -> bool:
         names = [name for name in values if service in REACHES[name] and name != "domain"]
-        is_lacking = any(getattr(self.accepted[service], n) != values[n] for n in names)
+        is_lacking = any(getattr(self.accepted(service), n) != values[n] for n in names)
         return is_lacking and self.health[service] == "broken"
 
     def _running(self, service: str) -> Spec:
         """Return a service's spec without the values that have not worked yet."""
         spec = self.specs[service]
-        values = self.accepted[service].values()
+        values = self.accepted(service).values()
         return spec._replace(**values | {"domain": self.stored["domain"] * (service == "web")})
 
     def _with_pending(self, service: str) -> Spec:
@@ -223,8 +232,18 @@ class App(State):
             self.steps[service] = step._replace(spec=step.spec._replace(replicas=replicas))
 
     def docker_scale(self, service: str, replicas: int) -> None:
+        """It resumes a paused update, like any write of docker."""
+        if (
+            service in self.batch
+            or not self.batch
+            or self.maybe("it may come within two seconds")
+        ):
+            self._store_history()
         self.scale(service, replicas)
         self.start(service)
+        if not self.steps:
+            self.reverted -= {service}
+            self.health[service] = "good" if self.health[service] == "good" else "trial"
 
     def stop(self, service: str) -> None:
         if service not in self.stopped and self.steps:
@@ -232,19 +251,29 @@ class App(State):
                 self.push(self.from_git)
             self._end("failed")
         self.stopped |= {service}
+        self.reverted -= {service}
 
     def restart(self, service: str) -> None:
         self.disturb_judge()
-        if service in self.steps and self.steps[service].phase == "canary":
+        if self._phase(service) == "canary":
             self._interrupt(service)
+        if self._phase(service) in ("", *UNWRITTEN) and service not in self.stopped:
+            self.last_good[service] = self.last_good[service]._replace(
+                replicas=self.specs[service].replicas
+            )
         self.stopped -= {service}
+        self.reverted -= {service}
         self.health[service] = "trial"
 
     # Canaries
 
     def disturb_judge(self) -> None:
-        """After a restart or under a new leader, the update may end before it is judged."""
-        if (step := self.steps.get("web")) and step.is_judged and self.maybe():
+        step = self.steps.get("web")
+        if (
+            step
+            and step.is_judged
+            and self.maybe("the update ends before it has enough requests")
+        ):
             self.steps["web"] = step._replace(is_judged=False)
 
     def promote(self) -> None:
@@ -255,10 +284,11 @@ class App(State):
     def abort(self) -> None:
         if self._phase("web") in ("canary", "promoted"):
             self._reject_canary()
-        elif self._phase("web") == "written" and self.canary != "skip" and self.maybe():
-            if self.maybe():
-                self._fail_update("web")
-            else:  # a moment later
-                self.steps["web"] = self.steps["web"]._replace(is_judged=True)
-                self.health["web"] = "trial"
+        elif (
+            self._phase("web") == "written"
+            and self.canary != "skip"
+            and self.maybe("an abort comes too late once the update is complete")
+        ):
+            self.steps["web"] = self.steps["web"]._replace(is_judged=True)
+            self.health["web"] = "trial"
         self.is_refused = None

@@ -1,37 +1,37 @@
 """The model's state, and the `events` that may follow without a command, in any order."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from copy import copy
 from typing import NamedTuple, Self
 
-from tests.simulation.app_model.specs import (
-    CRASH,
-    ERRORS,
-    SERVICES,
-    SILENT,
-    Shape,
-    Spec,
+from tests.simulation.app_model.specs import CRASH, ERRORS, SERVICES, SILENT, Shape, Spec
+from tests.simulation.app_model.versions import (
+    NONE,
+    Release,
+    Specs,
+    Version,
+    Versions,
+    is_same,
 )
 
-KEPT_RELEASES = 10
 UNWRITTEN = ("waiting", "canary", "promoted")
 HOLDS = ("hold", "preview")
-
-Release = tuple[str, ...]
-"""The image of each service."""
+RELEASING = ("deploy", "rollback")
+"""The commands that replace the running specs, and start stopped services."""
 
 
 class Step(NamedTuple):
     """A service's part of a rollout.
 
-    Its phases are `waiting`, `canary`, `promoted`, `written`, `undoing` and `done`.
+    Its phases are `waiting`, `canary`, `promoted`, `written`, `undoing`, `done` and `failed`.
     """
 
     spec: Spec
+    is_kept: bool  # the service had the spec already
     phase: str = "waiting"
     is_ahead: bool = False  # of the promotion
     is_judged: bool = False  # its errors are noticed only during the update
-    is_kept: bool = False  # the service had the spec already
+    is_blamed: bool = False  # for the failure, with its values
 
 
 class State:
@@ -43,40 +43,33 @@ class State:
         self.shape = shape
         self.specs = dict.fromkeys(SERVICES, first)
         self.last_good = dict(self.specs)
-        self.accepted = dict(self.specs)  # also what was deployed to a stopped service
-        self.untried = dict.fromkeys(SERVICES, ())  # the specs that a stopped service accepted
         self.health = dict.fromkeys(SERVICES, "good")  # or `trial`, or `broken`
-        self.reverted = frozenset[str]()  # Swarm does not roll back a rollback
-        self.stopped = frozenset[str]()
+        self.reverted = NONE  # Swarm does not roll back a rollback
+        self.stopped = NONE
 
         self.stored = first.values()
-        self.failed = frozenset[str]()
-        self.retried = frozenset[str]()  # failed values that the rollout tries again
+        self.failed = NONE
 
-        self.wanted: Release = self.release
-        self.worked: tuple[Release, ...] = (self.release,)
-        self.is_achieved = True  # the last command that asked for a release has succeeded
-        self.covered = frozenset(SERVICES)  # by that command
-        self.asked: dict[Release, frozenset[str]] = {}  # with the services that it left behind
-        self.overtaken: Release = ()  # was on trial when a command changed the other service
-        self.is_rollback = False
-        self.stays_failed = False  # even if `docker service rollback` brings it back
-        self.attempt = ""  # a `refused` deploy, or a failure that a rollback has `answered`
+        self.versions = Versions([Version(1, "deploy", first, first, state="deployed")])
+        self.writer = dict.fromkeys(SERVICES, 1)  # the version that last wrote the service
+        self.on_trial = dict.fromkeys(SERVICES, ())  # the writers since its last result
+        self.batch = NONE  # the services in docker's newest version, while more may join it
+        self.is_provisional = False  # the last version follows an overtaken deploy
+        self.attempt = ""  # of a deploy without a version: `failed`, `answered`, `succeeded`
 
         self.pushed: Release = ()  # the newest commit, until its deploy begins
         self.from_git: Release = ()  # and then until its rollout ends
         self.tried: Release = ()  # the last commit that has a result, or is getting one
 
         self.steps: dict[str, Step] = {}
-        self.target: Release = ()  # of the rollout
+        self.number = 0  # of the rollout's version; 0 if it has none
         self.command = self.canary = ""
-        self.judges_release = False  # also a change of settings that has taken over a deploy
-        self.has_failure = False
+        self.has_crash = False  # a task has failed the last rollout
         self.verdict = "succeeded"
         self.is_refused: bool | None = False
 
-    def copy(self, maybe: Callable[[], bool]) -> Self:
-        """Return a copy, in which `maybe` chooses where the rules allow two results."""
+    def copy(self, maybe: Callable[[str], bool]) -> Self:
+        """Return a copy, in which `maybe(reason)` chooses where the rules allow two results."""
         new = object.__new__(type(self))
         new.__dict__ = {k: copy(v) if type(v) is dict else v for k, v in vars(self).items()}
         new.maybe = maybe
@@ -87,49 +80,27 @@ class State:
             [frozenset(v.items()) if type(v) is dict else v for v in vars(self).values()]
         )
 
-    def forget(self, kept: set[Release]) -> None:
-        """Drop what no command can refer to any more, so that fewer states differ."""
-        needed = {self.release, self.wanted, *kept}.difference(self.worked)
-        self.asked = {release: self.asked[release] for release in needed & self.asked.keys()}
+    def forget(self, kept: Collection[int]) -> None:
+        """Drop the versions that the history no longer has."""
+        self.versions = Versions(v for v in self.versions if v.number in kept)
 
-    @property
-    def release(self) -> Release:
-        return tuple(spec.image for spec in self.specs.values())
+    def worked(self) -> list[Version]:
+        return self.versions.worked(bool(self.attempt))
 
-    @property
-    def is_mix(self) -> bool:
-        return bool(self._behind())
+    def accepted(self, service: str) -> Spec:
+        """Return the last spec that worked, or was deployed to the stopped service since."""
+        for version in map(self.versions.numbered, reversed(self.on_trial[service])):
+            if version and version.state == "deployed" and service in version.untried:
+                return version.specs[service]
+        return self.last_good[service]
 
-    def _behind(self) -> frozenset[str]:
-        """Return the services that a release has not reached, while it has reached others."""
-        if self.release in self.worked:
-            return frozenset()
-        if self.release in self.asked:
-            return self.asked[self.release]
-        return self._unreached()
+    def start(self, service: str) -> None:
+        if service in self.stopped:
+            self.stopped -= {service}
+            self.health[service] = "trial"
 
-    def _may_be_mix(self) -> bool:
-        """Whether half of a release happens to equal an older one, if with other values."""
-        return self.release in self.worked[:-1] and len(self._unreached()) == 1
-
-    def _unreached(self) -> frozenset[str]:
-        return frozenset(
-            s
-            for s, image in zip(SERVICES, self.wanted, strict=True)
-            if self.specs[s].image != image
-        )
-
-    def _want(self, specs: Mapping[str, Spec]) -> None:
-        behind = self._unreached() if self._may_be_mix() and self.maybe() else self._behind()
-        behind, self.covered = behind - set(specs), frozenset(specs)
-        on_trial = {s for s in SERVICES if self.last_good[s].image != self.specs[s].image}
-        changed = {s for s, spec in specs.items() if spec.image != self.specs[s].image}
-        if self.release == self.wanted and on_trial and on_trial.isdisjoint(changed):
-            self.overtaken = self.wanted
-        self.wanted = tuple(spec.image for spec in (self.specs | specs).values())
-        self.asked = self.asked | {self.wanted: behind}
-        self.is_achieved = self.is_rollback = self.stays_failed = False
-        self.attempt = ""
+    def _works(self, service: str, spec: Spec) -> bool:
+        return is_same(self.last_good[service], spec)
 
     def _blame_values(self, service: str, spec: Spec) -> None:
         good = self.last_good[service]
@@ -137,23 +108,164 @@ class State:
             new = spec.values().items() - good.values().items()
             self.failed |= {name for name, _ in new & self.stored.items()} - {"domain"}
 
-    def start(self, service: str) -> None:
-        if service in self.stopped:
-            self.stopped -= {service}
-            self.health[service] = "trial"
+    # The history
 
-    def _gets_canary(self, spec: Spec) -> bool:
-        old = self.specs["web"]
-        if spec.task == old.task or "web" in self.stopped or (old.domain and not spec.domain):
+    def _add_version(
+        self,
+        source: str,
+        specs: Specs,
+        behind: Iterable[str],
+        code: Iterable[int] = (),
+        **fields,
+    ) -> None:
+        code = code or self.versions.code_of(specs)
+        self.versions = self.versions.added(source, specs, code, behind, **fields)
+        self.attempt = self.attempt if source == "settings" else ""
+
+    def _unproven(self, specs: Specs) -> frozenset[str]:
+        return frozenset(
+            service
+            for service, spec in specs.items()
+            if spec.image != self.last_good[service].image
+            if not self.versions.was_deployed(service, spec)
+        )
+
+    def _store_history(self) -> None:
+        self.batch, self.is_provisional = NONE, False
+
+    def _follow_overtaken(self) -> None:
+        """What a deploy changes after a version of docker is one more version."""
+        if self.is_provisional:
+            self.versions = Versions(self.versions[:-1])
+        last = self.versions[-1]
+        later = [
+            service
+            for service, spec in self.specs.items()
+            if self.writer[service] < last.number and not last.has({service: spec})
+        ]
+        self.is_provisional = last.source == "docker" and bool(later)
+        if self.is_provisional:
+            before = self.specs | {service: last.specs[service] for service in later}
+            deploy = self.versions.numbered(self.writer[later[0]])
+            reached = {s for s in later if deploy and deploy.has({s: self.specs[s]})}
+            behind = self.versions.behind(before) - reached
+            self._add_version("docker", self.specs, behind, unproven=self._unproven(self.specs))
+
+    def settle(self) -> None:
+        """Give the versions that no rollout watches the states that their specs show."""
+        for version in self.versions:
+            is_open = version.unproven or version.crashed or version.state == "unfinished"
+            is_last = version is self.versions[-1]
+            if is_open and not (is_last and self.is_provisional and self.steps):
+                self.versions = self.versions.changed(version.number, **self._settled(version))
+
+    def _settled(self, version: Version) -> dict:
+        specs, state = version.specs, version.state
+        unproven = frozenset(
+            s
+            for s in version.unproven
+            if specs[s].image != self.last_good[s].image
+            or (s in version.awaited and not self._works(s, specs[s]))
+        )
+        awaited = version.awaited & unproven
+        crashed = frozenset(s for s in version.crashed if not self._works(s, specs[s]))
+        if version.number == self.number:
+            return {"unproven": unproven, "awaited": awaited}
+        if crashed and state != "failed":
+            if state == "deployed":
+                unproven, awaited = unproven | crashed, crashed
+            state = "failed"
+            for service in crashed:
+                self._blame_values(service, specs[service])
+        elif version.awaited and not awaited:
+            state = "deployed"
+        elif state == "unfinished" and awaited:
+            state = state if version.has({s: self.specs[s] for s in awaited}) else "superseded"
+        elif state == "unfinished" and self._runs_well(version):
+            state = "deployed"
+        return {"state": state, "unproven": unproven, "awaited": awaited}
+
+    def _runs_well(self, version: Version) -> bool:
+        return version.has(self.specs) and version.has(self.last_good)
+
+    def _plan(self, command: str, specs: Specs, restored: Version | None) -> int:
+        """Give a command its version, and return the number; 0 if it needs none."""
+        planned, last, behind = (
+            self.specs | specs,
+            self.versions[-1],
+            self.versions.behind(self.specs),
+        )
+        stopped = NONE if command in RELEASING else self.stopped
+        changes = any(self._changes(service, spec) for service, spec in specs.items())
+        unproven = self._unproven(
+            {s: planned[s] for s in SERVICES if s in stopped or s not in specs}
+        )
+        untried = frozenset(s for s in stopped if not is_same(planned[s], self.specs[s]))
+        if last.has(planned) and (
+            not changes or self.maybe("a repetition gets a new number after a scale or restart")
+        ):
+            again = {"behind": NONE} if command == "deploy" else {}
+            if changes and last.state != "unfinished":
+                again |= {
+                    "unproven": last.unproven | unproven,
+                    "untried": last.untried | untried,
+                    "state": "unfinished",
+                }
+            self.versions = self.versions.changed(last.number, **again)
+            return last.number
+        unfinished = [
+            v
+            for v in self.versions
+            if v.state == "unfinished" and (v.number == self.number or not v.awaited)
+        ]
+        current = self.versions.having(self.specs)
+        is_known = current and (command not in RELEASING or current in self.worked())
+        if is_known and not (unfinished or changes):
+            return 0
+        for version in unfinished:
+            state = "deployed" if self._runs_well(version) else "superseded"
+            self.versions = self.versions.changed(
+                version.number, state="failed" if version.crashed else state
+            )
+        if command in RELEASING:
+            behind = restored.behind if restored else NONE
+        else:
+            behind -= {s for s in SERVICES if planned[s].image != self.specs[s].image}
+        code = restored.code if restored else self._code_of(planned)
+        self._add_version(command, planned, behind, code, unproven=unproven, untried=untried)
+        return self.versions[-1].number
+
+    def _code_of(self, planned: Specs) -> Iterator[int]:
+        """Other values make no new release of the image that runs, or that last worked."""
+        for index, service in enumerate(SERVICES):
+            image = planned[service].image
+            like = next(
+                s for s in (self.specs, self.last_good, planned) if s[service].image == image
+            )
+            yield self.versions.code_of(like)[index]
+
+    def _changes(self, service: str, spec: Spec) -> bool:
+        """Writing the same spec resumes a paused update."""
+        is_paused = self.health[service] == "broken" and service not in self.stopped
+        return spec != self.specs[service] or (is_paused and not spec.has(SILENT, service))
+
+    def is_after_failure(self) -> bool:
+        last = self.versions.last_change
+        if last.state == "unfinished" or any(map(self._has_failed_spec, SERVICES)):
+            return True
+        if self.attempt:
+            return self.attempt != "succeeded"
+        return not any(v.code == last.code for v in self.worked() if v.number >= last.number)
+
+    def _has_failed_spec(self, service: str) -> bool:
+        """Other values than the accepted ones count even in a version that was deployed."""
+        spec, accepted = self.specs[service], self.accepted(service)
+        version = self.versions.having({service: spec})
+        if version is None or spec.task == accepted.task:
             return False
-        return self.health["web"] == "good" or self.maybe()
-
-    def _reject_canary(self) -> None:
-        self._blame_values("web", self.steps["web"].spec)
-        self._fail_step("web")
-
-    def _judge_late(self) -> None:
-        self.steps["web"] = self.steps["web"]._replace(phase="promoted", is_judged=True)
+        return version.state == "failed" or (
+            version.state == "deployed" and spec.image == accepted.image
+        )
 
     # What happens without a command
 
@@ -162,29 +274,16 @@ class State:
             yield from self._events_of(service, spec)
         if self._phase("web") == "canary":
             spec = self.steps["web"].spec
-            if self.shape.depends and self.has_failure:
-                yield State._enter, "web", "done"
+            if self._is_skipped("web"):
+                yield State._enter, "web", "failed"
             if self.canary != "preview" and (spec.has(CRASH, "web") or spec.has(ERRORS, "web")):
                 yield (State._reject_canary,)
                 if self.canary == "auto" and not spec.has(CRASH, "web"):
                     yield (State._judge_late,)
             elif self.canary == "auto":
                 yield State._enter, "web", "promoted"
-        if self.steps and all(step.phase == "done" for step in self.steps.values()):
-            yield State._end, "failed" if self.has_failure else "succeeded"
-        is_proven = all(self.last_good[s].image == self.specs[s].image for s in SERVICES)
-        if (
-            is_proven
-            and self.release == self.wanted
-            and not (
-                self.is_achieved or self.is_mix or self.stays_failed or self._awaits_verdict()
-            )
-        ):
-            yield (State._achieve,)
-
-    def _awaits_verdict(self) -> bool:
-        is_wanted = all(step.spec.image in self.wanted for step in self.steps.values())
-        return is_wanted and self.judges_release
+        if self.steps and all(step.phase in ("done", "failed") for step in self.steps.values()):
+            yield (State._finish,)
 
     def _events_of(self, service: str, spec: Spec) -> Iterator[tuple]:
         phase, is_stopped = self._phase(service), service in self.stopped
@@ -195,7 +294,7 @@ class State:
             yield State._fail_update if is_bad else State._prove, service
         elif phase == "written":
             is_broken = self.health[service] == "broken" and not is_stopped
-            yield (State._fail_step, service) if is_broken else (State._enter, service, "done")
+            yield (State._fail_kept, service) if is_broken else (State._enter, service, "done")
         is_new = self.health[service] == "good" and spec != self.last_good[service]
         if is_new and not (is_stopped or self._is_unpromoted(service)):
             yield State._prove, service
@@ -207,84 +306,92 @@ class State:
         if phase in ("waiting", "promoted") and self._has_turn(service):
             yield State._take_turn, service
 
-    def _begin(self, command: str, specs: Mapping[str, Spec], canary: str) -> bool:
+    def _gets_canary(self, spec: Spec) -> bool:
+        old = self.specs["web"]
+        if spec.task == old.task or "web" in self.stopped or (old.domain and not spec.domain):
+            return False
+        return self.health["web"] == "good" or self.maybe("a canary needs a running task")
+
+    def _reject_canary(self) -> None:
+        self._fail_step("web", is_blamed=True)
+
+    def _judge_late(self) -> None:
+        self.steps["web"] = self.steps["web"]._replace(phase="promoted", is_judged=True)
+
+    def _begin(
+        self, command: str, specs: Specs, canary: str, restored: Version | None = None
+    ) -> bool:
         if canary in HOLDS and not ("web" in specs and self._gets_canary(specs["web"])):
             self.is_refused = True
             return False
-        is_repeated = specs == {service: step.spec for service, step in self.steps.items()}
-        follows = (canary, "auto") if command == "rollback" else (canary,)
-        if is_repeated and self.canary in follows and self.maybe():
+        self._store_history()
+        number = self._plan(command, specs, restored)
+        if (
+            number == self.number != 0
+            and specs.keys() <= self.steps.keys()
+            and self.canary in ((canary, "auto") if command == "rollback" else (canary,))
+            and (self.command in RELEASING or command not in RELEASING)
+        ):
             return True  # it follows the running rollout
-        self._cut_short()
-        if self.from_git and not (command in ("settings", "deploy") and self.maybe()):
-            self.from_git = ()
-        self.steps = {service: Step(spec) for service, spec in specs.items()}
-        self.target = tuple(spec.image for spec in (self.specs | specs).values())
-        self.judges_release = command != "settings" or (self.judges_release and self.maybe())
-        self.command, self.canary = command, canary
-        self.has_failure, self.verdict = False, "running"
+        self.steps = {s: Step(spec, not self._changes(s, spec)) for s, spec in specs.items()}
+        self.number, self.command, self.canary = number, command, canary
+        self.from_git, self.has_crash, self.verdict = (), False, "running"
         return True
-
-    def _cut_short(self) -> None:
-        """Without a rollout's success, the failure that it was to settle may still count."""
-        if (self.command, self.attempt) == ("rollback", "answered") and self.maybe():
-            self.attempt = "refused"
-        if self.retried and self.maybe():
-            self.failed |= self.retried
-        self.retried = frozenset()
 
     def _has_turn(self, service: str) -> bool:
         if self.shape.depends:
             return service == "worker" or self._phase("worker") != "waiting"
-        return service == "web" or not (self._is_holding() and self._is_unwritten(service))
+        return service == "web" or not (self._is_holding() and not self.steps[service].is_kept)
 
     def _is_holding(self) -> bool:
         return self.canary in HOLDS and self._phase("web") in ("waiting", "canary")
 
-    def _take_turn(self, service: str) -> None:
-        spec, phase, _, is_judged, _ = self.steps[service]
-        is_changed = spec != self.specs[service]
-        if self.shape.depends and self.has_failure and is_changed and self.maybe():
-            self._enter(service, "done")
-            return
-        if (
-            (service, phase) == ("web", "waiting")
-            and self.canary != "skip"
-            and self._gets_canary(spec)
-        ):
-            self._enter(service, "canary")
-            if self.canary == "preview" and spec.has(CRASH, service) and self.maybe():
-                self.canary = "hold"  # it crashes before the leader has seen it run
-            return
-        if (service, phase) == ("web", "waiting") and self.canary in HOLDS:
-            self._interrupt(service)  # its canary cannot start any more
-            return
-        if (
-            service not in self.covered
-            and spec.image != self.specs[service].image
-            and self.maybe()
-        ):
-            self._want({service: spec})  # on top of a later `docker service update`
-        self.steps[service] = Step(
-            spec,
-            "written",
-            self._is_holding() and spec.task != self.specs[service].task,
-            is_judged,
-            not is_changed,
-        )
-        self._write(service, spec)
-        if self.command in ("deploy", "rollback"):
-            self.start(service)
+    def _is_skipped(self, service: str) -> bool:
+        """A rollback goes past a failing dependency that it does not change."""
+        if not self.shape.depends or service != "web" or self._phase("worker") != "failed":
+            return False
+        is_optional = self.command == "rollback" and self.steps["worker"].is_kept
+        return not (is_optional or self.steps["web"].is_kept)
 
-    def _write(self, service: str, spec: Spec) -> None:
-        good, replicas = self.last_good[service], self.specs[service].replicas
-        if good.replicas != replicas and self.maybe():  # those of a superseded deploy may stay
-            self.last_good[service] = good._replace(replicas=replicas)
-        if spec.task == self.specs[service].task and spec.replicas != replicas and self.maybe():
-            self.last_good[service] = good._replace(replicas=spec.replicas)  # a mere scale
-        if spec != self.specs[service] or self.health[service] == "broken":
-            self.specs[service], self.health[service] = spec, "trial"
-            self.reverted -= {service}
+    def _take_turn(self, service: str) -> None:
+        step = self.steps[service]
+        is_first = (service, step.phase) == ("web", "waiting")
+        if self._is_skipped(service):
+            self._enter(service, "failed")
+        elif is_first and self.canary != "skip" and self._gets_canary(step.spec):
+            self._enter(service, "canary")
+            is_crashing = self.canary == "preview" and step.spec.has(CRASH, service)
+            if is_crashing and self.maybe("a preview fails if it crashes before it is seen"):
+                self.canary = "hold"
+        elif is_first and self.canary in HOLDS:
+            self._fail_step(service)  # its canary cannot start any more
+        elif step.is_kept and not is_same(step.spec, self.specs[service]):
+            self._fail_step(service)  # an automatic rollback has changed it since
+        else:
+            is_ahead = self._is_holding() and step.spec.task != self.specs[service].task
+            self.steps[service] = step._replace(phase="written", is_ahead=is_ahead)
+            if not step.is_kept and self._changes(service, step.spec):
+                if self.batch:
+                    self._store_history()
+                self._write(service, step.spec, self.number)
+                self._follow_overtaken()
+            if self.command in RELEASING:
+                self.start(service)
+
+    def _write(self, service: str, spec: Spec, number: int) -> None:
+        """A failure restores the replicas from before the write, unless it only scales."""
+        before = self.specs[service]
+        if spec != before:
+            replicas = (spec if is_same(spec, before) else before).replicas
+            self.last_good[service] = self.last_good[service]._replace(replicas=replicas)
+        self.specs[service], self.health[service] = spec, "trial"
+        self.reverted -= {service}
+        self.writer[service] = number
+        self.on_trial[service] = (
+            () if self._works(service, spec) else (*self.on_trial[service], number)
+        )
+        if version := self.versions.numbered(number):
+            self.versions = self.versions.changed(number, crashed=version.crashed - {service})
 
     def _prove(self, service: str) -> None:
         if self.specs[service].has(SILENT, service):
@@ -292,13 +399,7 @@ class State:
             return
         self.health[service] = "good"
         if not self._is_unpromoted(service):
-            if (image := self.specs[service].image) != self.last_good[service].image:
-                if image in self.overtaken and self.maybe():
-                    self._note_worked(self.overtaken)
-                self.overtaken = ()
-            if self.specs[service].task != self.last_good[service].task:
-                self.untried[service] = ()
-            self.last_good[service] = self.accepted[service] = self.specs[service]
+            self.last_good[service], self.on_trial[service] = self.specs[service], ()
 
     def _is_unpromoted(self, service: str) -> bool:
         step = self.steps.get(service)
@@ -307,110 +408,93 @@ class State:
 
     def _fail_update(self, service: str) -> None:
         """Rule 4."""
-        self._blame_values(service, self.specs[service])
-        stays = service == "worker" and self.shape.pauses
-        if not stays or self.specs[service].image == self.last_good[service].image:
-            self.accepted[service] = self.last_good[service]
-        for other in SERVICES:  # its untried values have failed with this version
-            for spec in (*reversed(self.untried[other]), self.last_good[other]):
-                if self.accepted[other].task != spec.task and self.maybe():
-                    self.accepted[other] = spec
-        if (service == "worker" and self.shape.pauses) or (
-            service in self.reverted and self.maybe()
-        ):
+        if version := self.versions.numbered(self.writer[service]):
+            self.versions = self.versions.changed(
+                version.number, crashed=version.crashed | {service}
+            )
+        self.on_trial[service] = ()
+        phase = self._phase(service)
+        if (service == "worker" and self.shape.pauses) or service in self.reverted:
             self.health[service] = "broken"
         else:
-            self._restore(service, self.last_good[service])
-        if self._phase(service) == "written":
-            self._fail_step(service)
-        elif self._phase(service) == "canary":
+            self._restore(service)
+        if phase == "written":
+            self.has_crash = True
+            is_own = not self.steps[service].is_kept or self.health[service] == "broken"
+            self._fail_step(service, is_blamed=is_own)
+        elif phase == "canary":
             self._interrupt(service)
 
-    def _restore(self, service: str, spec: Spec) -> None:
-        """A later change of only the other service may still make a whole release."""
-        is_other_image = spec.image != self.specs[service].image
-        self.specs[service], self.health[service] = spec, "trial"
-        if is_other_image and service not in self.covered and self.maybe():
-            self._want(self.specs)
+    def _restore(self, service: str) -> None:
+        self.specs[service], self.health[service] = self.last_good[service], "trial"
+        self.on_trial[service] = ()
+        self.batch -= self.batch if service in self.batch else NONE
+        self._follow_overtaken()
 
-    def _fail_step(self, service: str) -> None:
-        is_just_promoted = self.canary in HOLDS and self._phase("web") == "promoted"
-        is_awaited = service == "web" and (
-            self._is_holding() or (is_just_promoted and self.maybe())
-        )
-        self.has_failure = True
-        self._enter(service, "done")
-        if is_awaited and (step := self.steps.get("worker")):
-            self._enter("worker", "undoing" if step.is_ahead else "done")
+    def _fail_kept(self, service: str) -> None:
+        self.has_crash = not self.specs[service].has(SILENT, service)
+        self._fail_step(service, is_blamed=True)
+
+    def _fail_step(self, service: str, is_blamed: bool = False) -> None:
+        is_awaited = service == "web" and self._is_holding()
+        if self.canary in HOLDS and (service, self._phase(service)) == ("web", "promoted"):
+            is_awaited = self.maybe("the leader has not seen the promotion yet")
+        self.steps[service] = self.steps[service]._replace(phase="failed", is_blamed=is_blamed)
+        self._blame_steps()
+        if is_awaited and (step := self.steps.get("worker")) and step.phase != "failed":
+            if step.is_ahead:
+                self._enter("worker", "undoing")
+            elif step.phase == "waiting" and not step.is_kept:
+                self._enter("worker", "failed")
+
+    def _blame_steps(self) -> None:
+        for service, step in self.steps.items():
+            if step.is_blamed:
+                self._blame_values(service, step.spec)
 
     def _interrupt(self, service: str) -> None:
-        """Another command ends a step. That may count as an abort of its values."""
-        if self.maybe():
-            self._blame_values(service, self.steps[service].spec)
-        self._fail_step(service)
+        """Another change of the service ends its step."""
+        self._fail_step(service, is_blamed=self.maybe("ending a canary can count as an abort"))
 
     def _undo_dependency(self) -> None:
         """Roll back what a failed hold has changed in production.
 
-        A paused update may stay, and so may what `web` needs after a client has updated it.
+        It stays if `web` needs it, because a client has given that its new spec.
         """
-        spec = self.steps["worker"].spec
+        step = self.steps["worker"]
         is_needed = self.steps["web"].spec.task == self.specs["web"].task
-        may_stay = is_needed or self.health["worker"] == "broken"
-        if spec == self.specs["worker"] and (not may_stay or self.maybe()):
-            if self.maybe():
-                self._blame_values("worker", spec)
-            self._restore("worker", self.last_good["worker"])
-        self.steps["worker"] = Step(spec, "done")
+        if is_same(step.spec, self.specs["worker"]) and not is_needed:
+            self._restore("worker")
+        self.steps["worker"] = Step(step.spec, is_kept=False, phase="failed")
+
+    def _finish(self) -> None:
+        """Rule 6."""
+        failures = {s: step for s, step in self.steps.items() if step.phase == "failed"}
+        version = self.versions.numbered(self.number)
+        if version and version.state != "deployed":
+            is_left_out = version.state == "failed" and version.unproven - self.steps.keys()
+            has_failed = failures or (is_left_out and self.command != "settings")
+            is_restored = version.source == "rollback" and all(
+                step.is_kept and self._works(s, step.spec) for s, step in failures.items()
+            )
+            self.versions = self.versions.changed(
+                self.number,
+                state="failed" if has_failed else "deployed",
+                is_restored=bool(failures) and is_restored,
+            )
+            if self.command != "settings":
+                is_hidden = failures and self.versions[-1].number > self.number
+                self.attempt = "failed" if is_hidden else ""
+        elif self.command in RELEASING and failures:
+            self.attempt = "failed"
+        elif self.command in RELEASING and self.is_after_failure():
+            self.attempt = "answered" if self.command == "rollback" else "succeeded"
+        self._end("failed" if failures else "succeeded")
 
     def _end(self, verdict: str) -> None:
-        """Rule 6."""
-        if verdict == "succeeded":
-            self._succeed()
-        else:
-            self._cut_short()
-            is_overtaken = self.target != self.wanted
-            if self.command != "settings" and (
-                self.maybe() if is_overtaken else self.is_achieved
-            ):
-                self.attempt = "refused"  # no newer release hides its failure
-            if self.release == self.wanted and not self.is_achieved:
-                if self.command == "rollback" and self.release in self.worked and self.maybe():
-                    self._achieve()  # it needs no new proof
-                    self.attempt = "refused" * self.maybe()
-                self.stays_failed = self.maybe()  # only a value or another command failed it
-        self.steps, self.target, self.verdict, self.retried = {}, (), verdict, frozenset()
+        self.steps, self.number, self.verdict = {}, 0, verdict
         self.command = self.canary = ""
-        self.has_failure = self.judges_release = False
         self.from_git = ()
-
-    def _succeed(self) -> None:
-        for service, step in self.steps.items():
-            if service in self.stopped and (not step.is_kept or self.maybe()):
-                self.accepted[service] = step.spec
-                self.untried[service] = (*self.untried[service][-1:], step.spec)
-        if self.command == "settings":
-            self.stays_failed = self.stays_failed and self.maybe()
-            if self.release in self.worked[:-1] and self.maybe():
-                self._note_worked(self.release)  # a failure has left it, and it works again
-            return
-        specs = {service: step.spec for service, step in self.steps.items()}
-        if specs.items() <= self.specs.items() and self.release != self.wanted and self.maybe():
-            self._want(specs)  # it has outlasted a failed `docker service update`
-        if self.target != self.wanted and not self.is_achieved and self.maybe():
-            self._note_worked(self.target)  # before a later `docker service update`
-
-    def _achieve(self) -> None:
-        self._note_worked(self.wanted)
-        self.is_achieved = True
-
-    def _note_worked(self, release: Release) -> None:
-        """Rule 5."""
-        earlier = [other for other in self.worked if other != release]
-        self.worked = (*earlier, release)[-KEPT_RELEASES:]
-
-    def _is_unwritten(self, service: str) -> bool:
-        return self.steps[service].spec != self.specs[service]
 
     def _phase(self, service: str) -> str:
         return self.steps[service].phase if service in self.steps else ""
