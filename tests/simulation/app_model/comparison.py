@@ -12,7 +12,7 @@ from shoal.model.states import TaskState, UpdateState
 from tests.simulation.app_model.cluster import Cluster
 from tests.simulation.app_model.owner import Owner
 from tests.simulation.app_model.possibilities import Difference
-from tests.simulation.app_model.specs import CRASH, JOBS, SERVICES
+from tests.simulation.app_model.specs import CRASH, SERVICES
 from tests.simulation.app_model.witness import Rest
 
 _QUIET_SECONDS = 8
@@ -59,7 +59,7 @@ def _has_task_under_way(cluster: Cluster) -> bool:
     """Whether a service falls asleep or a cron job runs."""
     return any(
         not task.ended
-        and (key in JOBS or not task.wanted)
+        and (task.job_iteration is not None or not task.wanted)
         and not cluster.described(task.service_spec).has(CRASH, key)
         for key, service in cluster.services().items()
         for task in cluster.memory.tasks_of_service(service.id)

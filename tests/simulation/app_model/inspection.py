@@ -11,7 +11,7 @@ from shoal.model.states import TaskState
 from tests.simulation.app_model import invariants
 from tests.simulation.app_model.owner import APP_PATH, Owner
 from tests.simulation.app_model.possibilities import Difference
-from tests.simulation.app_model.specs import CRASH
+from tests.simulation.app_model.specs import CRASH, CRON
 from tests.simulation.app_model.witness import DOCKER, Command, Rest, Write, images_of
 
 _RESULTS = ("deployed", "partial", "failed")
@@ -90,7 +90,7 @@ class Inspector:
         if verdict := command.output and command.output[-1].get("Verdict"):
             return None if verdict.get("IsHeld") else int(not verdict["Succeeded"])
         if self._seen.alone and command.name in ("deploy", "edit", "rollback", "rollback_to"):
-            return int(now.verdict == "failed")
+            return None if now.is_held else int(now.verdict == "failed")
         return None
 
     async def _look(self) -> Rest:
@@ -122,6 +122,10 @@ class Inspector:
                 for key, spec in specs.items()
                 if any(other.task == spec.task for other in having[TaskState.FAILED][key])
                 and not having[TaskState.RUNNING][key]
+                and (
+                    key != CRON
+                    or any(t.spec_version == services[key].spec_version for t in tasks[key])
+                )
             },
             exited=set(self._seen.exited),
             stopped={key for key, service in services.items() if is_stopped(view, service)},
