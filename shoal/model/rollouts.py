@@ -4,7 +4,7 @@ The specs are in the app's version, so the record stays small enough to rewrite 
 """
 
 from collections.abc import Mapping
-from datetime import datetime, timedelta
+from datetime import datetime
 from enum import StrEnum
 
 import msgspec
@@ -180,7 +180,7 @@ class Watch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
     """The timers and counts of the wait for the tasks of one spec.
 
     Attributes:
-        old: the tasks that had exited before, and `stop_time` the others' time to stop.
+        old: the tasks that had exited before, and `stop_seconds` the others' time to stop.
         crashes: the tasks that have exited since, each with its slot.
         suspect: the last of those, or else a task that is not running yet.
         progress_at: None while the timeout is paused.
@@ -190,7 +190,7 @@ class Watch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc=Fa
     """
 
     old: tuple[TaskID, ...] = ()
-    stop_time: timedelta = timedelta()
+    stop_seconds: float = 0.0
     crashes: tuple[tuple[TaskID, str], ...] = ()
     suspect: Trouble | None = None
     progress_at: datetime | None = None

@@ -88,7 +88,7 @@ def new_watch(view: View, service: Service, now: datetime, before: int | None = 
     stop_times = (stop_time(view, task.service_spec) for task in tasks if not task.ended)
     return Watch(
         old=tuple(t.id for t in exited if t.job_iteration is None or t.status.err),
-        stop_time=max(stop_times, default=timedelta()),
+        stop_seconds=max(stop_times, default=timedelta()).total_seconds(),
         progress_at=now,
         noted_at=now,
     )
@@ -262,7 +262,8 @@ def _stall(
         limit = timeout or _time_to_unblock(view, service, blocked)
         return blaming(view, blocked) if alarm.expired(since, limit) else None
     rule = update_rule(service.spec)
-    limit = timeout or rule.deadline + max(stop_time(view, service.spec), watch.stop_time)
+    to_stop = max(stop_time(view, service.spec), timedelta(seconds=watch.stop_seconds))
+    limit = timeout or rule.deadline + to_stop
     limit += rule.delay + (rule.monitor if tasks.is_ready else timedelta())
     # A health check has its own timeout, and a running job has none.
     if not timeout and any(task.status.state >= TaskState.STARTING for task in tasks.coming):
