@@ -14,6 +14,7 @@ import re
 from collections.abc import Coroutine, Sequence
 from contextlib import closing, suppress
 
+from shoal.model.errors import ClusterError
 from tests.simulation.app_model.cluster import running_cluster
 from tests.simulation.app_model.comparison import (
     compare_at_rest,
@@ -31,6 +32,7 @@ from tests.simulation.virtual_time import virtual_runner
 
 _INSTANT = 0.013
 """Keeps commands from coinciding with the cluster's timers."""
+_PATIENCE_SECONDS = 120
 _OPTIONAL = ("then", "leaves", "leader", "gap", "prune", "rename", "drop", *EXTRAS, *JOBS)
 
 
@@ -76,7 +78,10 @@ class History:
     def _wait(self, work: Coroutine) -> None:
         tasks = (self._serving, self._loop.create_task(work))
         self._loop.run_until_complete(asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))
-        next(task for task in tasks if task.done()).result()
+        try:
+            next(task for task in tasks if task.done()).result()
+        except ClusterError as error:
+            raise Difference(f"a read has failed\n  {error}") from error
 
     async def _serve(self) -> None:
         async with running_cluster() as cluster:
@@ -115,6 +120,8 @@ class History:
         await asyncio.sleep((then or 0) + _INSTANT)
         owner.model.let_time_pass()
         if then is None:
+            if owner.shape.free and command in ("start", "restart"):  # they store no rollout
+                await asyncio.wait([owner.client], timeout=_PATIENCE_SECONDS)
             await wait_for_rest(owner.cluster)
             owner.model.come_to_rest()
         if not owner.shape.free:
