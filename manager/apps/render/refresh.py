@@ -113,7 +113,7 @@ class Refresher:
                 for name, value in values.items()
                 if value is not None and name not in current
             ),
-            secrets=(secrets - lacking) & (source.applied.secrets | stored.keys()),
+            secrets=secrets & (source.applied.secrets | (stored.keys() - lacking)),
             named_values={n: one.value for n, one in variables.items() if key in one.services},
             named_secrets=frozenset(n for n, one in stored.items() if key in one.services),
         )
