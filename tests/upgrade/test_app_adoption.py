@@ -4,7 +4,8 @@ import json
 import os
 import re
 import subprocess
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
@@ -29,14 +30,14 @@ _SERVICE = {
 }
 GATED = "gated"
 """A container of this release becomes healthy when the test lets it."""
-_GATED_WEB = {
-    "entrypoint": ["sh", "-c", f"[ $$CODE = {GATED} ] || touch /open; exec sleep 9999"],
-    "healthcheck": {
-        "test": ["CMD", "test", "-e", "/open"],
-        "interval": "1h",
-        "start_period": "1h",
-        "start_interval": "1s",
-    },
+_GATE = {
+    "test": ["CMD-SHELL", f"[ $$CODE != {GATED} ] || [ -e /open ]"],
+    "interval": "1h",
+    "start_period": "1h",
+    "start_interval": "1s",
+}
+_GATED_WEB = _SERVICE | {
+    "healthcheck": _GATE,
     "deploy": {
         "replicas": 2,
         "update_config": {"order": "stop-first", "monitor": "3s", "failure_action": "rollback"},
@@ -45,11 +46,22 @@ _GATED_WEB = {
 }
 
 
+def routed_web(app: str) -> dict:
+    """Return a service that gets a canary."""
+    return {
+        "image": "demo/web:1",
+        "healthcheck": _GATE,
+        "stop_signal": "SIGKILL",
+        "x-shoal-domain": f"{app}.localhost:80",
+        "deploy": {"update_config": {"monitor": "1ms", "order": "start-first"}},
+    }
+
+
 class App:
     """The services `web` and `worker`, whose release is the entry `CODE`."""
 
     def __init__(self, user: User, name: str, web: dict | None = None) -> None:
-        self._web = web or _SERVICE
+        self._web, self._opened = web or _SERVICE, set[str]()
         self.user, self.name = User(user.cluster, user.folder / name), name
         self.cluster, self.shoal = user.cluster, self.user.shoal
 
@@ -68,6 +80,17 @@ class App:
             },
         }
         (self.user.folder / "compose.yaml").write_text(json.dumps({"services": services}))
+
+    @contextmanager
+    def client(self, *words: str) -> Iterator[subprocess.Popen]:
+        """Run a command, and kill it at the end of the block."""
+        variables = os.environ | {"DOCKER_HOST": self.cluster.hosts["m1"]["docker_host"]}
+        command = [*self.cluster.shoal, *words]
+        with subprocess.Popen(command, cwd=self.user.folder, env=variables) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
 
     def update(self, *flags: str, state: str = "completed") -> None:
         name = f"{self.name}_web"
@@ -102,12 +125,12 @@ class App:
     def gated(self) -> list[str]:
         return [key for key, release in self.containers().items() if release == GATED]
 
-    def open_gates(self) -> None:
-        """Let both tasks of the gated release become healthy, one after the other."""
-        (first,) = self.gated()
-        self.cluster.docker("m1", "exec", first, "touch", "/open")
-        (second,) = eventually(lambda: set(self.gated()) - {first}, bool)
-        self.cluster.docker("m1", "exec", second, "touch", "/open")
+    def open_gates(self, count: int) -> None:
+        """Let tasks of the gated release become healthy, one after the other."""
+        for _ in range(count):
+            (waiting,) = eventually(lambda: set(self.gated()) - self._opened, bool, seconds=120)
+            self.cluster.docker("m1", "exec", waiting, "touch", "/open")
+            self._opened.add(waiting)
 
     def behind(self) -> list[str]:
         return self.cluster.call("m1", f"/shoal/v1/apps/{self.name}").get("Behind", [])
@@ -263,29 +286,20 @@ def test_hotfixes_since_the_last_stored_version_can_be_returned_to(user):
         app.await_releases("1", "1")
 
 
-def interrupt_deploys(*apps: App) -> None:
-    """Deploy the gated release, and kill each client once its first task waits."""
-    with ExitStack() as clients:
-        for app in apps:
-            app.write(GATED, "2", "service_healthy")
-            host = {"DOCKER_HOST": app.cluster.hosts["m1"]["docker_host"]}
-            command = [*app.cluster.shoal, "deploy", "--timeout=900"]
-            client = subprocess.Popen(command, cwd=app.user.folder, env=os.environ | host)
-            clients.enter_context(client)
-            clients.callback(client.kill)
-        for app in apps:
-            app.await_releases("1", GATED, "1")
-
-
 @pytest.mark.parametrize("release", ["second", "third", "fourth"], indirect=True)
 def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
-    cluster, web = user.cluster, _SERVICE | _GATED_WEB
-    good, bad, manual = apps = [App(user, name, web) for name in ("good", "bad", "manual")]
+    cluster = user.cluster
+    good, bad, manual = apps = [
+        App(user, name, _GATED_WEB) for name in ("good", "bad", "manual")
+    ]
     for app in apps:
         app.deploy("1", "1")
     manual.update(f"--env-add=CODE={GATED}", state="updating")
     manual.await_releases("1", GATED, "1")
-    interrupt_deploys(good, bad)
+    for app in (good, bad):
+        app.write(GATED, "2", "service_healthy")
+        with app.client("deploy", "--timeout=900"):
+            app.await_releases("1", GATED, "1")
     containers = cluster.containers()
     install(cluster, TODAY)
     assert [app.states() for app in apps] == [["deployed", "unfinished"]] * 3
@@ -294,8 +308,8 @@ def test_rollouts_and_updates_go_on_after_an_upgrade(user, release):
     begun = {*good.gated(), *manual.gated()}
     untouched = bad.containers().keys() - bad.gated()
     cluster.docker("m1", "kill", *bad.gated())
-    good.open_gates()
-    manual.open_gates()
+    good.open_gates(2)
+    manual.open_gates(2)
     if release.commit == SECOND:  # its deploys ended with their requests
         eventually(lambda: cluster.update_state("m1", "good_web"), "completed".__eq__)
         good.await_releases(GATED, GATED, "1")
@@ -318,13 +332,7 @@ def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
     cluster, apps = user.cluster, list[App]()
     user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
     for name in ("promoted", "aborted"):
-        web = {
-            "image": "demo/web:1",
-            "stop_signal": "SIGKILL",
-            "x-shoal-domain": f"{name}.localhost:80",
-            "deploy": {"update_config": {"monitor": "1ms", "order": "start-first"}},
-        }
-        apps.append(app := App(user, name, web))
+        apps.append(app := App(user, name, routed_web(name)))
         app.deploy("1", "1")
         app.deploy("2", "2")
         app.write("3", "3")
@@ -352,4 +360,30 @@ def test_held_canaries_are_promoted_and_aborted_after_an_upgrade(user):
     promoted.await_releases("2", "2")
     for app in apps:
         app.shoal("rollback", app.name, "1")
+        app.await_releases("1", "1")
+
+
+@pytest.mark.parametrize("release", ["third", "fourth"], indirect=True)
+def test_automatic_canary_and_promotion_go_on_after_an_upgrade(user):
+    user.shoal("ingress", "on", f"--traefik={tool('traefik')}")
+    judged, promoted = apps = [App(user, n, routed_web(n)) for n in ("judged", "promoted")]
+    for app in apps:
+        app.deploy("1", "1")
+        app.write(GATED, "2", "service_healthy")
+    with promoted.client("deploy", "--timeout=900", "--canary=10") as deploy:
+        promoted.open_gates(1)
+        assert deploy.wait(120) == 0
+    with promoted.client("promote"), judged.client("deploy", "--timeout=900"):
+        promoted.await_releases("1", GATED, GATED, "1")
+        judged.await_releases("1", GATED, "1")
+    containers = user.cluster.containers()
+    install(user.cluster, TODAY)
+    assert user.cluster.containers() == containers
+
+    promoted.open_gates(1)
+    judged.open_gates(2)
+    for app in apps:
+        app.await_states("deployed", "deployed")
+        app.await_releases(GATED, "2")
+        app.shoal("rollback")
         app.await_releases("1", "1")
