@@ -11,9 +11,10 @@ from manager.wiring import ManagerParts
 from shoal.common.aio.backoff import Backoff
 from shoal.model.access.records import AppUser
 from shoal.model.apps.lifecycle import ServiceStop
+from shoal.model.apps.settings import AppSettings
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.canary.records import Canary
-from shoal.model.changes import Event
+from shoal.model.changes import Event, Group
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import TOKEN_PREFIX, GitBranch, GitSource
 from shoal.model.objects import Service
@@ -86,6 +87,26 @@ def review_removal(m: ManagerParts, c: Context) -> Reconcile:
     return ReviewRemoval(
         m.operations, c, m.clock, partial(agent_http.agent_client, m.env.agents)
     ).reconcile
+
+
+def has_settings(view: View) -> bool:
+    return bool(view.all_keyed(AppSettings))
+
+
+def withholding(m: ManagerParts, c: Context) -> Reconcile:
+    """Record what managers before 0.5 withheld: a removal from a full store could not."""
+    from manager.apps.files.withholding import Withholding
+
+    async def reconcile() -> float | None:
+        view = m.operations.memory
+        for app in [settings.id.split("/")[1] for settings in view.all_keyed(AppSettings)]:
+            record = await Withholding(m.operations, view, app).changes_with((), m.clock.now())
+            group = Group(tuple(record), f"withheld settings of {app}")
+            if record and (await c.commit.commit([group])).conflicts:
+                return 1.0
+        return None
+
+    return reconcile
 
 
 def rollouts(m: ManagerParts, c: Context) -> Reconcile:

@@ -206,6 +206,14 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller("rollouts", Scope.LEADER, app_controllers.rollouts, woken_by=(AppRollout,)),
     *app_controllers.OF_GIT,
     Controller(
+        "withheld settings",
+        Scope.LEADER,
+        app_controllers.withholding,
+        needed_if=app_controllers.has_settings,
+        imports=("manager.apps.files.withholding",),
+        can_wait=True,
+    ),
+    Controller(
         "rolling reboot",
         Scope.LEADER,
         _rolling_reboots,

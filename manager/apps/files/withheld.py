@@ -91,9 +91,6 @@ class Withheld(Struct, frozen=True):
         )
 
 
-NONE_WITHHELD = Withheld()
-
-
 def stand_ins(
     names: Iterable[str], spec: ServiceSpec, payloads: Iterable[PayloadSpec]
 ) -> set[str]:

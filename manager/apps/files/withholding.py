@@ -9,21 +9,25 @@ from msgspec import Struct
 from manager.apps.files.uses import UseFinder
 from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import Settings, present, read_settings
+from manager.apps.records.settings import Settings, current_secrets, present, read_settings
 from manager.apps.records.source_history import SourceHistory
-from manager.apps.specs.spec_entries import container_of, entry_for, environment_of, secret_ids
+from manager.apps.specs.spec_entries import entry_for, environment_of, secret_ids
 from manager.control.operations import Operations
+from manager.control.secrets_and_configs import secret_bytes
+from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.store.draft import Draft
 from manager.store.keyed_changes import put
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
+from shoal.model.apps.journal import Writer
 from shoal.model.apps.settings import AppSettings
 from shoal.model.apps.versions import app_of
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.changes import Change, Delete
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.volumes.local_volumes import volume_mounts
 
 
 class Names(Struct, frozen=True):
@@ -49,11 +53,13 @@ class _Survey(Struct, frozen=True):
         private: only privileged services have them, in secrets and driver options.
         exposed: deployers can read the stored value in a service, and not through their files.
         existing: stored, or unset while a privileged service still has the value.
+        returned: an automatic rollback has left them in an unprivileged service's secrets.
     """
 
     private: Names
     exposed: Names
     existing: Names
+    returned: Names
 
 
 def recorded(view: View, app: str) -> Names:
@@ -110,7 +116,7 @@ class Withholding:
         names, private = await self._decide(changes)
         stored = recorded(self._view, self._app)
         only_deletes = all(isinstance(change, Delete) for change in changes)
-        if only_deletes and names - private - stored == Names():
+        if changes and only_deletes and names - private - stored == Names():
             return []  # no evidence is lost, and a full store accepts only deletions
         return [recording(self._view, self._app, names, now)] if names != stored else []
 
@@ -122,7 +128,8 @@ class Withholding:
             return Names(), Names()
         stored = recorded(view, self._app)
         before = await self._survey(view, stored)
-        names = _adopted(stored, before)
+        # Managers before 0.5, the updater and a volume's node do not write the record.
+        names = ((stored - before.returned) | before.private) & before.existing
         after = await self._survey(draft, names) if changes else before
         names = (names | after.private) & after.existing
         # A sidecar loses its privileges when its owner is deleted, and nobody means that.
@@ -137,7 +144,7 @@ class Withholding:
         privileged = {
             spec.name
             for spec in specs
-            if secret_ids(spec) or container_of(spec).mounts
+            if _can_conceal(spec)
             if spec.name in self._privileged or writer.known_privileges(view, spec)
         }
         sources: Mapping[str, ServiceSource] = {}
@@ -146,7 +153,23 @@ class Withholding:
         secrets = frozenset(one.name for one in view.secrets() if app_of(one.labels) == app)
         services = [(spec, sources.get(spec.name, ServiceSource())) for spec in specs]
         settings = read_settings(view, sealer, app)
-        return await asyncio.to_thread(self._read, services, privileged, settings, secrets)
+        undone = self._undone_secrets(view, withheld.secrets)
+        return await asyncio.to_thread(
+            self._read, services, privileged, settings, secrets, undone
+        )
+
+    def _undone_secrets(self, view: View, names: frozenset[str]) -> dict[str, dict[str, bytes]]:
+        """Return these secrets' contents, by the rolled-back services that have them."""
+        secrets = current_secrets(view, self._app) if names else {}
+        return {
+            service.spec.name: {
+                name: secret_bytes(self._operations.sealer, secrets[name])
+                for name, identity in secret_ids(service.spec).items()
+                if name in names & secrets.keys() and secrets[name].id == identity
+            }
+            for service in view.services_of_app(self._app)
+            if names and any(one.by is Writer.UNDO for one in entries_of(view, service)[-1:])
+        }
 
     def _read(
         self,
@@ -154,9 +177,11 @@ class Withholding:
         privileged: Collection[str],
         settings: Settings,
         secrets: frozenset[str],
+        undone: Mapping[str, Mapping[str, bytes]],
     ) -> _Survey:
         values, earlier = settings.values, self._settings.values
         concealed, running, shown, mounted, shared = (set[str]() for _ in range(5))
+        returned = Names()
         exposed = {
             name for name, entry in present(settings.variables).items() if entry.services
         }
@@ -173,6 +198,9 @@ class Withholding:
             exposed |= in_environment(spec, values)
             names = readable_names(self._finder, spec, source, is_privileged=is_privileged)
             had = {name for name in names & values.keys() if source.value(name) == values[name]}
+            if not is_privileged and (kept := undone.get(spec.name)):
+                held = (n for n in had for data in kept.values() if values[n].encode() in data)
+                returned |= Names(frozenset(held), frozenset(kept))
             if source.project.by_deployer:  # its author cannot claim a variable in advance
                 shown |= had | (names & earlier.keys())
             else:
@@ -182,12 +210,10 @@ class Withholding:
             private=Names(frozenset(concealed - shown - exposed), frozenset(mounted - shared)),
             exposed=Names(frozenset(exposed), frozenset(shared)),
             existing=Names(frozenset(running | values.keys()), secrets),
+            returned=returned,
         )
 
 
-def _adopted(names: Names, found: _Survey) -> Names:
-    """Correct a record for what happened without it.
-
-    Managers before 0.5 do not write it, and a volume can become a host mount on its node.
-    """
-    return (names | found.private) & found.existing
+def _can_conceal(spec: ServiceSpec) -> bool:
+    options = filter(None, (mount.volume_options for mount in volume_mounts(spec)))
+    return bool(secret_ids(spec)) or any(one.driver_config for one in options)

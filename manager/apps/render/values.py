@@ -7,7 +7,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 from manager.apps.compose.app_spec import references_of
-from manager.apps.files.withheld import NONE_WITHHELD, Withheld, stand_ins
+from manager.apps.files.withheld import Withheld, stand_ins
 from manager.apps.intents.kinds import ChangeValues, Intent
 from manager.apps.records.settings import SECRET, VARIABLE, Settings, read_settings
 from manager.apps.render.refresh import Refreshed, Refresher
@@ -94,7 +94,7 @@ def _set_variables(intent: Intent, stored: Settings) -> frozenset[str]:
 
 
 def restored_spec(
-    view: View, sealer: Sealer, spec: ServiceSpec, withheld: Withheld = NONE_WITHHELD
+    view: View, sealer: Sealer, spec: ServiceSpec, withheld: Withheld
 ) -> tuple[ServiceSpec, list[str]]:
     """Return a service's earlier spec with the running settings, and the differences.
 

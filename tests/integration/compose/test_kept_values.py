@@ -2,6 +2,7 @@
 
 import pytest
 
+from manager.apps.files.withheld import Withheld
 from manager.apps.render.values import restored_spec
 from manager.apps.specs.service_specs import resolved
 from manager.apps.specs.spec_entries import container_of
@@ -173,7 +174,7 @@ def test_restored_spec_gets_the_running_content(way):
         fail_web_with(app, "bad")
         await store(app, way, "bad")
 
-        spec, _ = restored_spec(memory, app.operations.sealer, old)
+        spec, _ = restored_spec(memory, app.operations.sealer, old, Withheld())
         assert value_in(app, resolved(memory, spec, None)) == "better"
 
     with_app(test)()

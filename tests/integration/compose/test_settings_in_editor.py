@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.editor_settings import editor_settings
+from manager.apps.files.withheld import Withheld
 from manager.apps.records.source_history import app_files
 from manager.apps.records.versions import stored_versions
 from manager.apps.render.values import restored_spec
@@ -97,7 +98,9 @@ async def test_earlier_spec_of_one_service_gets_the_current_values(app: Settings
     await deployed(app)
     view = app.cluster.memory
     old = stored_versions(view, APP)[0].services["shop_cache"]
-    spec, notices = restored_spec(view, app.operations.sealer, named(view, [old])[0])
+    spec, notices = restored_spec(
+        view, app.operations.sealer, named(view, [old])[0], Withheld()
+    )
     assert spec.task_template.container_spec.args[-1] == "hush-new$"
     assert notices[0].endswith("that version: variable PASSWORD, secret other")
 

@@ -1,17 +1,22 @@
 """A variable that only admins may read stays so, whatever becomes of its service."""
 
 import asyncio
+from functools import partial
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from manager import app_controllers
 from manager.access.app_images import ImageRights
 from manager.api.editor.compose_files import SourceHandlers
 from manager.api.editor.new_apps import NewAppHandlers
 from manager.apps.commands.fixes import Fixes
+from manager.apps.files import uses
+from manager.apps.files.withholding import recorded
 from manager.apps.specs.spec_entries import entry_for, with_container, with_entries
 from manager.control.services import ServiceUpdate
+from manager.control.wait_until import wait_until
 from manager.gateway.host_resources import HostResources
 from manager.store.kv import NoSpace, Put
 from shoal.common.engine_http.callers import acting_as
@@ -22,6 +27,7 @@ from shoal.model.api.services import Source
 from shoal.model.apps.settings import withheld_value
 from shoal.model.changes import Delete
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
+from tests.controllers import run_controller
 from tests.integration.compose.settings_app import SettingsApp
 from tests.integration.compose.test_stored_secrets import DEPLOYER, with_roles
 from tests.integration.compose.test_variable_uses import UNLIMITED
@@ -339,26 +345,66 @@ async def test_admin_s_import_of_a_deployer_s_listing_keeps_the_value(app):
     assert app.secrets("vpn") == {"vpn": KEY.encode()}
 
 
-@with_roles
-async def test_privileged_service_is_removed_from_a_full_store(app):
-    await deployed(app)
-    etcd = app.cluster.manager.etcd
-    etcd.files.quota = 1
-    with pytest.raises(NoSpace):
-        await etcd.client().txn((), (Put(b"large", b"x"),))
-    await docker_service_rm(app)
-    assert await revealed(app) == STAND_IN
+@pytest.mark.parametrize("is_of_0_4", [False, True])
+def test_privileged_service_is_removed_from_a_full_store(is_of_0_4):
+    @with_roles
+    async def run(app: SettingsApp) -> None:
+        await deployed(app)
+        etcd, memory = app.cluster.manager.etcd, app.cluster.memory
+        if is_of_0_4:
+            await as_in_0_4(app)
+            parts = SimpleNamespace(operations=app.operations, clock=app.clock)
+            build = partial(app_controllers.withholding, parts)
+            async with asyncio.TaskGroup() as group:
+                leading = group.create_task(
+                    run_controller("withheld settings", etcd.client(), memory, build)
+                )
+                await wait_until(memory, lambda: bool(recorded(memory, APP).variables), 60)
+                leading.cancel()
+        etcd.files.quota = 1
+        with pytest.raises(NoSpace):
+            await etcd.client().txn((), (Put(b"large", b"x"),))
+        await docker_service_rm(app)
+        assert await revealed(app) == STAND_IN
+
+    run()
+
+
+@pytest.mark.parametrize("author", [None, DEPLOYER])
+def test_deployer_goes_on_after_an_admin_s_privileges_were_rolled_back(author):
+    @with_roles
+    async def run(app: SettingsApp) -> None:
+        await deployed(app, UNPRIVILEGED)
+        if author:
+            with acting_as(author):
+                await app.deploy(UNPRIVILEGED.replace("vpn:1", "vpn:2"))
+        assert not (await app.deploy(SHOP.replace("vpn:1", "crash:1"))).succeeded
+        with acting_as(DEPLOYER):
+            assert (await app.set(LOG="debug")).succeeded
+            assert (await app.deploy(UNPRIVILEGED.replace("vpn:1", "vpn:3"))).succeeded
+            assert (await app.rollback()).succeeded
+        assert app.secrets("vpn") == {"vpn": KEY.encode()}
+
+    run()
 
 
 @with_roles
-async def test_only_a_deploy_ends_the_withholding_after_an_automatic_rollback(app):
+async def test_automatic_rollback_reveals_no_value_that_came_with_the_privileges(app):
     await deployed(app, UNPRIVILEGED)
+    await app.set(VPN="hush", no_deploy=True)
     assert not (await app.deploy(SHOP.replace("vpn:1", "crash:1"))).succeeded
     assert not app.container("vpn").capability_add
-    assert (await app.set(LOG="debug")).succeeded
     assert await revealed(app) == STAND_IN
     await app.deploy(UNPRIVILEGED)
-    assert await revealed(app) == KEY
+    assert await revealed(app) == "hush"
+
+
+@with_roles
+async def test_write_reads_no_files_if_no_privileged_service_conceals_a_value(app):
+    await deployed(app, SHOP.replace(" secrets: [vpn],", ""))
+    with patch.object(uses, "_Tracer", wraps=uses._Tracer) as read:
+        await docker_service_rm(app)
+    read.assert_not_called()
 
 
 @with_roles
