@@ -27,6 +27,8 @@ from shoal.model.stack_labels import IMAGE_LABEL
 
 MAX_EDITS = 300
 """Maximum number of edits stored per app; older ones are dropped."""
+_EARLIER_VALUES = 4
+"""Kept for each setting, so that one which changes often does not displace the others."""
 REPLICAS = "replicas"
 EXISTENCE = "service"
 """The pseudo-setting used to record that a service was added or removed."""
@@ -88,10 +90,12 @@ def with_edit(
         previous, value = old.get(setting, ""), new.get(setting, "")
         original = originals.get(setting, previous)
         if value != previous:
+            own = [e.value for e in kept if (e.service, e.setting) == (spec.name, setting)]
+            values = {previous, *own[-_EARLIER_VALUES:]} - {value}
             kept = [
                 e
                 for e in kept
-                if (e.service, e.setting, e.value) != (spec.name, setting, value)
+                if (e.service, e.setting) != (spec.name, setting) or e.value in values
             ]
         if value not in (previous, original):
             kept.append(

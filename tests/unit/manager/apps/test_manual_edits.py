@@ -2,13 +2,17 @@
 
 import json
 from collections.abc import AsyncIterator
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from manager.apps.records.manual_edits import MAX_EDITS, undone_edits, with_edit
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.model.audit import Caller, CallerKind
+from shoal.model.objects import EPOCH
+from shoal.model.spec.service import ServiceSpec
 from tests.unit.manager.api.control_loop import assigned, control_loop
 from tests.unit.manager.api.manager_api import Client, Manager, manager_api
 
@@ -128,3 +132,14 @@ async def test_scaling_and_draining_a_database_are_risky(api: Api) -> None:
     path = f"/nodes/{task.node_id}/update?version={node['Version']['Index']}"
     answer = await post(client, path, node["Spec"] | {"Availability": "drain"})
     assert answer == {"Warnings": [risk["Message"]]}
+
+
+def test_many_changes_of_one_setting_do_not_displace_another_edit() -> None:
+    db, fixed = ServiceSpec(name="db"), ServiceSpec(name="db", labels={"fix": "1"})
+    builds = [ServiceSpec(name="web", labels={"build": str(n)}) for n in range(MAX_EDITS + 2)]
+    edits = with_edit((), (db, fixed), ALICE, EPOCH)
+    for change in pairwise(builds):
+        edits = with_edit(edits, change, ALICE, EPOCH)
+    assert len(list(undone_edits(edits, (fixed, db)))) == 1
+    for restored in builds[-3:]:  # a rollback may go back past updates that have failed
+        assert len(list(undone_edits(edits, (restored, builds[0])))) == 1
