@@ -7,8 +7,6 @@ from shoal.model.audit import Caller
 from shoal.model.errors import Unauthenticated
 from shoal.model.rollouts import AppRollout
 
-ACCOUNT_KINDS = (User, AppUser, OidcProvider)
-
 
 def account_of(view: View, caller: Caller) -> str:
     """Return a mark of the caller's account that a later account of its name does not have.

@@ -192,7 +192,7 @@ class ServiceDecider:
             is_cleared=True,
             restarts=spec.task_template.force_update,
             may_convert=may_run_once(self._planned.spec),
-            watch=watch,
+            watch=watch and replace(watch, progress_at=self._at.alarm.now),  # writes take time
         )
         is_update = self.step.action is Action.UPDATE
         self.show("Updating" if is_update else "Starting", phase=Phase.WATCHING)

@@ -145,10 +145,8 @@ class _Pass:
     def _end_early(self) -> None:
         """Complete the last updates together. While any other step is open, they can wait."""
         stored = self._at.rollout.stored
-        if (
-            stored is None or stored.is_of_settings
-        ):  # only a running rollout notes failed values
-            return
+        if stored is None or stored.is_of_settings:
+            return  # only a running rollout notes failed values
         left, ends = [s for s in self.services.values() if not s.is_done], []
         for one in left:
             if not (end := one.service and earliest_end(self._view, one.service)):

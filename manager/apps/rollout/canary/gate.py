@@ -7,9 +7,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.canary.candidate import candidate_spec
-from manager.apps.plan.canary.eligibility import (
-    obstacle,
-)
+from manager.apps.plan.canary.eligibility import obstacle
 from manager.apps.plan.canary.planning import require_canary_nodes
 from manager.apps.plan.steps import ServiceStep
 from manager.apps.rollout.canary.standing import canary_of
@@ -24,10 +22,7 @@ from shoal.model.canary.records import Canary, CanaryMode, CanaryPhase
 from shoal.model.canary.settings import canary_settings
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
-from shoal.model.errors import (
-    Conflict,
-    FailedPrecondition,
-)
+from shoal.model.errors import Conflict, FailedPrecondition
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout

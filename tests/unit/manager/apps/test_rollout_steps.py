@@ -18,6 +18,7 @@ from shoal.model.defaults import image_of
 from shoal.model.objects import Service, TaskStatus
 from shoal.model.rollouts import AppRollout, RolloutTimers
 from shoal.model.states import TaskState
+from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 from tests.unit.manager.apps.canary_cluster import web, with_canaries
 from tests.unit.manager.apps.test_members import break_members, checked
@@ -320,12 +321,28 @@ def test_wrong_clock_of_a_node_neither_delays_nor_fails_a_deploy(hours):
     run()
 
 
+async def admit_slowly(_):
+    await asyncio.sleep(3)
+    return ()
+
+
+@simulated
+async def test_timeout_does_not_count_the_wait_for_the_writes_of_other_services(shop):
+    await shop.deploy(project(**dict.fromkeys("abcde", "web:1")))
+    shop.manager.operations.writer.admit = admit_slowly
+    deploy = shop.start(shop.deploy(project(**dict.fromkeys("abcde", "web:2")), timeout=10))
+    with shop.memory.woken_by(Service) as changed:
+        while shop.images()["d"] != "web:2":
+            changed.clear()
+            await changed.wait()
+    shop.deciding.cancel()  # the last service has no new task yet when it is first judged
+    await asyncio.sleep(5)
+    async with control_loop(shop.manager):
+        assert [failure.message for failure in (await deploy).failures] == []
+
+
 @simulated
 async def test_service_may_become_a_job_while_others_are_still_written(shop):
-    async def admit_slowly(_):
-        await asyncio.sleep(3)
-        return ()
-
     shop.manager.operations.writer.admit = admit_slowly
     assert (await shop.deploy(project(a="once", b="web", c="web"))).succeeded
     assert "service a exited with status 0" in shop.notices
