@@ -116,9 +116,12 @@ class StoreWriter:
             )
             if not group.changes:
                 return answer
+            needed = list(filter(self._memory.find, group.unchanged_objects))
             if records := await self.admit(group.changes):
                 group = replace(group, changes=(*group.changes, *records))
             async with self._quota.room_for(group):
+                if not all(map(self._memory.find, needed)):
+                    continue  # removed during the checks, so the commit would not compare it
                 try:
                     outcome = await self._commit_audited(group)
                 except OutcomeUnknown as error:

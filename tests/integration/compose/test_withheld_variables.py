@@ -15,6 +15,7 @@ from manager.apps.commands.fixes import Fixes
 from manager.apps.files import uses
 from manager.apps.files.withholding import recorded
 from manager.apps.specs.spec_entries import entry_for, with_container, with_entries
+from manager.control.plan_context import current_plan
 from manager.control.services import ServiceUpdate
 from manager.control.wait_until import wait_until
 from manager.gateway.host_resources import HostResources
@@ -25,8 +26,9 @@ from shoal.model.api.apps import DeployRequest
 from shoal.model.api.new_apps import NewApp
 from shoal.model.api.services import Source
 from shoal.model.apps.settings import withheld_value
-from shoal.model.changes import Delete
+from shoal.model.changes import Create, Delete
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
+from shoal.model.objects import Service
 from tests.controllers import run_controller
 from tests.integration.compose.settings_app import SettingsApp
 from tests.integration.compose.test_stored_secrets import DEPLOYER, with_roles
@@ -413,3 +415,22 @@ async def test_removal_of_a_privileged_owner_does_not_reveal_its_sidecar_s_varia
     await deployed(app, SHOP.replace(" secrets: [vpn],", "").replace("secrets:", sidecar))
     await deploy_without_vpn(app)
     assert await revealed(app) == STAND_IN
+
+
+@with_roles
+async def test_removal_during_the_check_of_a_write_leaves_no_service(app):
+    await deployed(app, WEB)
+    writer = app.operations.writer
+    admit, removals = writer.admit, [shoal_rm]
+
+    async def slow_admit(changes):
+        is_new = any(isinstance(c, Create) and isinstance(c.object, Service) for c in changes)
+        if is_new and removals and not current_plan():
+            await removals.pop()(app)
+        return await admit(changes)
+
+    writer.admit = slow_admit
+    assert not (await app.deploy(WEB + "  side: {image: side, network_mode: host}")).succeeded
+    await asyncio.sleep(60)
+    assert not removals
+    assert not app.cluster.memory.services_of_app(APP)
