@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 
 from manager.apps.records.history_store import read_history
-from manager.apps.records.versions import stored_versions
 from manager.apps.status.canaries import running_canary
 from manager.apps.status.history import services_behind
 from manager.apps.status.scaling import scaling_status
@@ -17,6 +16,7 @@ from manager.orchestration.orchestrator.readiness import (
     update_state,
 )
 from manager.orchestration.orchestrator.slots import creation_order, unreachable
+from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.replicas import is_asleep
 from manager.serving import count_tasks, is_down, is_unhealthy
@@ -30,9 +30,9 @@ from manager.view import (
 )
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.review_apps import ReviewStatus
+from shoal.model.apps.journal import Outcome
 from shoal.model.apps.lifecycle import is_one_off
-from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import VersionState, app_of, short_name
+from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
@@ -142,15 +142,11 @@ def _state_of_tasks(view: View, service: Service, tasks: Readiness) -> tuple[str
 
 
 def _has_failed_update(view: View, service: Service) -> bool:
-    """Whether the service was rolled back automatically rather than by a user."""
+    """Whether the service was rolled back after a failure."""
     if update_state(service) is not UpdateState.ROLLBACK_COMPLETED:
         return False
-    app = app_of(service.spec.labels)
-    return service.previous_spec is None or any(
-        version.state is not VersionState.DEPLOYED
-        and is_same_spec(version.services.get(service.spec.name), service.previous_spec)
-        for version in (stored_versions(view, app)[-1:] if app else ())
-    )
+    outcomes = [entry.outcome for entry in entries_of(view, service)[-2:-1]]
+    return service.previous_spec is None or outcomes == [Outcome.FAILED]
 
 
 def _ports(view: View, service: Service, tasks: Readiness, host: NodeID) -> Iterator[str]:

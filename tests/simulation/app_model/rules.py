@@ -205,7 +205,7 @@ class App(State):
     def _is_retried(self, service: str, values: Mapping[str, str]) -> bool:
         names = [name for name in values if service in REACHES[name] and name != "domain"]
         is_lacking = any(getattr(self.accepted(service), n) != values[n] for n in names)
-        return is_lacking and self.health[service] == "broken"
+        return is_lacking and self.health[service] == "broken" and service not in self.stopped
 
     def _running(self, service: str) -> Spec:
         """Return a service's spec without the values that have not worked yet."""
