@@ -136,7 +136,9 @@ class VersionRecorder:
                     view, owner, [(before.spec, after.spec)], caller, now
                 )
             confirms = is_of_stack and before is not None and _confirms(view, before, after)
-            if entry := journaled(view, before, after, now, repeats=confirms):
+            if entry := journaled(
+                view, before, after, now, is_from_file=is_of_stack, repeats=confirms
+            ):
                 draft = Draft(view)
                 draft.apply(changes)
                 changes += (*entry, *self._noting(draft, owner, caller))

@@ -37,6 +37,9 @@ def with_outcomes(view: View, history: History) -> History:
 def outcome_in(history: History, version: AppVersion, name: str) -> Outcome | None:
     """Return the outcome of the spec that a version wrote for a service, if it wrote one."""
     entries = history.journals.get(name, ())
+    if name in history.facts(version).untried:  # a later version may have tried it
+        digest = spec_digest(version.services[name])
+        return next((e.outcome for e in reversed(entries) if e.digest == digest), None)
     own = [
         index
         for index, entry in enumerate(entries)

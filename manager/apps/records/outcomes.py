@@ -99,9 +99,10 @@ def with_verdict(
 
 
 def _has_restored(history: History, rollout: AppRollout, version: AppVersion) -> bool:
-    """Whether a rollback has failed only in jobs, and in unchanged specs that have worked."""
+    """Whether a rollback to a good release has failed only in jobs, or in unchanged specs."""
     failed = {n: s for n, s in rollout.services.items() if s.now.phase is not Phase.SUCCEEDED}
-    return bool(version.restores and failed) and all(
+    has_worked = history.release(version) in map(history.release, history.worked())
+    return bool(version.restores and failed and has_worked) and all(
         (spec := version.services.get(name)) is not None
         and (
             is_job(spec)

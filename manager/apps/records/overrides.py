@@ -89,6 +89,13 @@ def _has_removals(view: View, history: History) -> bool:
     return not lasting <= history.live.keys()
 
 
+def _base(history: History, spec: ServiceSpec, before: ServiceSpec | None) -> AppVersion | None:
+    """Return the version with a spec's files and values. A stack file gets no failed ones."""
+    written = [entry for entry in history.journals[spec.name] if entry.by is Writer.CLIENT]
+    working = history.working(spec.name) if written and written[-1].is_from_file else None
+    return history.holder(spec) or history.holder(working or before)
+
+
 def _version(
     view: View, history: History, before: Specs, specs: Specs, awaited: Collection[str]
 ) -> tuple[AppVersion, VersionFacts]:
@@ -96,9 +103,7 @@ def _version(
     version = next_version(view, history.app, history.versions, ENGINE_API, updated_at, specs)
     for last in [v for v in history.versions if _was_written(v)][-1:]:
         before = {**{n: spec for n, spec in last.services.items() if n not in specs}, **before}
-    bases = {
-        n: history.holder(specs[n]) or history.holder(before.get(n)) for n in sorted(specs)
-    }
+    bases = {name: _base(history, specs[name], before.get(name)) for name in sorted(specs)}
     releases = {name: history.release_number(specs[name]) or version.number for name in bases}
     values = {name: history.values(base).get(name, 0) for name, base in bases.items()}
     caught_up = {  # a stack file may have a service just as it runs

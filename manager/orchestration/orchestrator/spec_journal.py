@@ -86,6 +86,7 @@ def journaled(
     now: datetime,
     *,
     rollout: AppRollout | None = None,
+    is_from_file: bool = False,
     repeats: bool = False,
 ) -> tuple[Change, ...]:
     """Return the change that enters a rollout's or else a client's write.
@@ -101,6 +102,7 @@ def journaled(
         after=_newest_version(view, app) if rollout else last,
         app_version=rollout.app_version if rollout else last + 1,
         rollout=rollout.uid if rollout else "",
+        is_from_file=is_from_file,
     )
     if before is None or journal_app(before) != app:
         return _storing(view, after, (entry,))

@@ -43,6 +43,7 @@ class SpecEntry(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
         after: the app's newest version before the write. For a client, the newest stored one.
         app_version: the version that the write belongs to. That of a client is stored later.
         rollout: the `uid` of the rollout that wrote it.
+        is_from_file: `docker stack deploy` built it, so it owes nothing to the spec before.
         spec: only if neither the service nor that version has it, and if it is not too large.
     """
 
@@ -51,6 +52,7 @@ class SpecEntry(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False)
     after: int
     app_version: int
     rollout: str = ""
+    is_from_file: bool = False
     outcome: Outcome = Outcome.TRYING
     spec: ServiceSpec | None = None
 

@@ -408,10 +408,14 @@ class State:
 
     def _fail_update(self, service: str) -> None:
         """Rule 4."""
-        if version := self.versions.numbered(self.writer[service]):
-            self.versions = self.versions.changed(
-                version.number, crashed=version.crashed | {service}
+        for version in self.versions:
+            is_first_try = service in version.untried and version.has(
+                {service: self.specs[service]}
             )
+            if is_first_try or version.number == self.writer[service]:
+                self.versions = self.versions.changed(
+                    version.number, crashed=version.crashed | {service}
+                )
         self.on_trial[service] = ()
         phase = self._phase(service)
         if (service == "worker" and self.shape.pauses) or service in self.reverted:
@@ -474,8 +478,13 @@ class State:
         if version and version.state != "deployed":
             is_left_out = version.state == "failed" and version.unproven - self.steps.keys()
             has_failed = failures or (is_left_out and self.command != "settings")
-            is_restored = version.source == "rollback" and all(
-                step.is_kept and self._works(s, step.spec) for s, step in failures.items()
+            has_worked = any(other.code == version.code for other in self.worked())
+            is_restored = (
+                version.source == "rollback"
+                and has_worked
+                and all(
+                    step.is_kept and self._works(s, step.spec) for s, step in failures.items()
+                )
             )
             self.versions = self.versions.changed(
                 self.number,
