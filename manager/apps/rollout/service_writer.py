@@ -47,7 +47,7 @@ from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import AppVersion, app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
-from shoal.model.errors import Conflict, PermissionDenied, ResourceExhausted
+from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, ResourceExhausted
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
 from shoal.model.spec.service import ServiceSpec
@@ -147,7 +147,7 @@ class ServiceWriter:
         """Return the step's service. Only one that the step creates may be missing."""
         present = self._memory.service_named(step.spec.name)
         if present is None and step.action in (Action.UPDATE, Action.KEEP):
-            raise Conflict(f"service {short_name(step.spec)} was removed meanwhile")
+            raise FailedPrecondition("it was removed during the deploy")
         return present
 
     async def restore_credentials(self, step: ServiceStep) -> None:

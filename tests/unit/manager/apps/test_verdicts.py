@@ -117,6 +117,18 @@ async def test_service_removed_during_deploy_fails_it(shop: AppCluster) -> None:
 
 
 @simulated
+async def test_removal_of_a_waiting_service_fails_only_that_one(shop: AppCluster) -> None:
+    await shop.deploy(project(db="db", web=after("web", "db"), mail=after("mail", "db")))
+    document = project(db="slow", web=after("web:2", "db"), mail=after("mail:2", "db"))
+    deploy = shop.start(shop.deploy(document))
+    await asyncio.sleep(5)
+    await shop.manager.operations.services.remove("shop_mail")
+    (failure,) = (await deploy).failures
+    assert (failure.service, failure.message) == ("mail", "it was removed during the deploy")
+    assert shop.images() == {"db": "slow", "web": "web:2"}
+
+
+@simulated
 async def test_deploy_survives_short_store_outage_and_resumes_after_long(
     shop: AppCluster,
 ) -> None:
