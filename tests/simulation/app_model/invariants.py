@@ -25,14 +25,15 @@ def only_commands_and_automatic_rollbacks_change_specs(seen: Witness, write: Wri
     service, before, after = write
     given = {command.name for command in seen.open}
     is_known = write.brought <= seen.had.get(service, set())
+    has_hold = any(command.canary in ("hold", "preview") for command in seen.open)
     if is_known and seen.is_failing(write):
         return
+    if has_hold and after and after.image in seen.proven.get(service, ()):
+        return  # a hold that fails rolls its dependencies back
     if not given:
         yield "no command is running"
     elif not (before and after) or before.code != after.code:
-        goes_back = "rollback" in given or any(
-            c.canary in ("hold", "preview") for c in seen.open
-        )
+        goes_back = "rollback" in given or has_hold
         goes_back |= is_known and "abort" in given  # it rolls a promotion back
         is_named = not after or any(after.image in c.names for c in seen.open)
         is_kept = before and after and before.image == after.image

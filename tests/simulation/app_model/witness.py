@@ -161,7 +161,7 @@ class Witness:
     def is_repetition(self) -> bool:
         """Whether a deploy that worked was given again."""
         first, again = self.previous, self.alone
-        if not (first and again and first.exit == 0 and self.rest.is_well):
+        if not (first and again and first.exit == 0 and self.rest.is_well) or self.rest.is_held:
             return False
         return (
             first.name == again.name in ("deploy", "stack_deploy") and first.asks == again.asks
