@@ -106,6 +106,13 @@ class Refresher:
         lacking = {
             k.name for k, one in kept.items() if k.kind == SECRET and one.entry.is_removed
         }
+        files = {one.secret_name: one.file for one in container_of(spec).secrets}
+        secrets -= {  # it keeps the project's own secret, which the files must replace later
+            name
+            for name in lacking
+            for own in kept[SettingKey(SECRET, name)].mounted
+            if own.file and own.file == files.get(secret_name(self._app, name))
+        }
         applied = Applied(
             values=values,
             inherited=frozenset(
