@@ -156,8 +156,13 @@ class History(Struct, frozen=True, kw_only=True):
                 return bool(self.ledger.attempt) or version is not self.last_release_change()
             return version.state is VersionState.DEPLOYED
 
+        def is_hotfix(version: AppVersion) -> bool:
+            # Before 0.4, which added `values`, a failed deploy's remains became a client's.
+            is_of_client = version.source == ENGINE_API and bool(self.facts(version).values)
+            return is_of_client or version.source == EDIT
+
         good = list(filter(has_worked, self.versions))
-        hotfixes = [self.release(v) for v in good if v.source in (ENGINE_API, EDIT)]
+        hotfixes = [self.release(version) for version in good if is_hotfix(version)]
         return [
             version
             for version in good

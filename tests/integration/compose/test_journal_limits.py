@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from manager.apps.commands.runs import Runs
 from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.records.manual_edits import edits_of
+from manager.apps.records.versions import next_version, stored_versions
 from manager.apps.specs.spec_entries import with_container
 from manager.apps.status.history import history
 from manager.control.services import ServiceUpdate
@@ -15,13 +16,13 @@ from shoal.model.api.app_lifecycle import RunRequest
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.ledger import AppLedger
-from shoal.model.apps.versions import AppVersion
+from shoal.model.apps.versions import ENGINE_API, AppVersion
 from shoal.model.spec.service import ServiceSpec, UpdateConfig
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.stack_labels import APP_LABEL
 from tests.doubles.simulated_store import Faults
 from tests.integration.compose.settings_app import with_app
-from tests.integration.compose.test_app_rules import deploy, docker_update, web
+from tests.integration.compose.test_app_rules import deploy, docker_update, forget_ledger, web
 from tests.unit.manager.api import control_loop
 from tests.unit.manager.apps.app_cluster import APP, project
 
@@ -139,3 +140,18 @@ async def test_service_that_leaves_its_app_leaves_its_hotfix_in_the_history(app)
 
     changes = [entry.changes for entry in history(app.cluster.memory, APP)]
     assert changes[1:] == [("web: image",), ("web: removed",)]
+
+
+@with_app
+async def test_what_an_older_manager_stored_of_a_failed_deploy_is_no_hotfix(app):
+    for images in (("web:1",), ("web:2",), ("web:3", "crash")):
+        await deploy(app, *images)
+    view = app.cluster.memory
+    left = next_version(view, APP, stored_versions(view, APP), ENGINE_API, app.clock.now())
+    await app.cluster.manager.create(left)  # as 0.3 does after a restart
+    await forget_ledger(app)
+    await app.rollback()
+    assert web(app) == "web:2"
+    await app.rollback()
+
+    assert web(app) == "web:1"
