@@ -92,8 +92,10 @@ def _has_removals(view: View, history: History) -> bool:
 def _base(history: History, spec: ServiceSpec, before: ServiceSpec | None) -> AppVersion | None:
     """Return the version with a spec's files and values. A stack file gets no failed ones."""
     written = [entry for entry in history.journals[spec.name] if entry.by is Writer.CLIENT]
-    working = history.working(spec.name) if written and written[-1].is_from_file else None
-    return history.holder(spec) or history.holder(working or before)
+    is_from_file = bool(written) and written[-1].is_from_file
+    return history.holder(spec) or history.holder(
+        history.working(spec.name) if is_from_file else before
+    )
 
 
 def _version(

@@ -31,7 +31,11 @@ from manager.apps.specs.service_watch import (
 )
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
-from manager.orchestration.orchestrator.fallback import earlier_working_spec, has_working_spec
+from manager.orchestration.orchestrator.fallback import (
+    earlier_working_spec,
+    fallback_spec,
+    has_working_spec,
+)
 from manager.orchestration.orchestrator.readiness import Readiness, update_state
 from manager.orchestration.orchestrator.slots import (
     ended_by_itself,
@@ -375,8 +379,10 @@ class ServiceDecider:
                 self.skip(cause.message, "Rolled back")
             elif look.is_settled or look.watch.trouble is not None:
                 self.fail(cause)
-        elif harm and service.previous_spec is not None:
+        elif harm and fallback_spec(self._view, service) is not None:
             self.write(Effect.ROLL_BACK)
+        elif harm and service.previous_spec is not None:
+            self.fail(Trouble(harm))
         elif look.watch.trouble is None:
             self.tasks = look.tasks
             is_marked = update_state(service) is UpdateState.ROLLBACK_COMPLETED
@@ -491,6 +497,6 @@ def _may_roll_back(view: View, service: Service) -> bool:
     ):
         return False
     if update_state(service) is UpdateState.UPDATING:
-        return service.previous_spec is not None
+        return fallback_spec(view, service) is not None
     working = earlier_working_spec(view, service) if update_state(service) is None else None
     return working is not None and not has_same_tasks(working, service.spec)

@@ -204,7 +204,9 @@ class ServiceWriter:
             )
             entries = entries_of(view, present)
             has_failed = not (by_user or is_unpromoted(view, present, entries[-1]))
-            earlier = replace(present, previous_spec=fallback_spec(view, present))
+            earlier = replace(
+                present, previous_spec=fallback_spec(view, present) or present.previous_spec
+            )
             old = changed_service(view, earlier, request, now)
             changes = (
                 *(stopping(view, old, now) if is_stopped(view, present) else [Update(old)]),

@@ -5,7 +5,8 @@ from msgspec.structs import replace
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.orchestration.orchestrator.spec_journal import entries_of, working_spec
 from manager.view import View
-from shoal.model.apps.scale import is_same_spec, with_scale_of
+from shoal.model.apps.journal import Outcome
+from shoal.model.apps.scale import is_same_spec, spec_digest, with_scale_of
 from shoal.model.defaults import mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
@@ -13,8 +14,19 @@ from shoal.model.states import TaskState
 
 
 def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
-    """Return the last spec that worked if its app has recorded that, else the previous one."""
-    return earlier_working_spec(view, service) or service.previous_spec
+    """Return the last spec that worked if its app has recorded that, else the previous one.
+
+    There is none if that has failed too.
+    """
+    if (working := earlier_working_spec(view, service)) or not (
+        previous := service.previous_spec
+    ):
+        return working
+    if is_same_spec(previous, service.spec):
+        return previous
+    digest = spec_digest(previous)
+    outcomes = [entry.outcome for entry in entries_of(view, service) if entry.digest == digest]
+    return None if outcomes[-1:] == [Outcome.FAILED] else previous
 
 
 def has_working_spec(view: View, service: Service) -> bool:

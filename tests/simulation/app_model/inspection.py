@@ -1,6 +1,7 @@
 """Looks at the cluster after each step, and applies the invariants."""
 
 from collections.abc import Callable
+from datetime import datetime
 from functools import partial
 
 from manager.replicas import is_asleep
@@ -14,6 +15,8 @@ from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.app_model.specs import CRASH, CRON
 from tests.simulation.app_model.witness import DOCKER, Command, Rest, Write, images_of
 
+_BATCH_SECONDS = 3
+"""The API cuts off the fractions of a second."""
 _RESULTS = ("deployed", "partial", "failed")
 
 
@@ -34,7 +37,14 @@ class Inspector:
         )
 
     async def after_step(self) -> None:
-        self._check_step(await self._owner.get(f"{APP_PATH}/history"))
+        """Writes of docker within two seconds are one version, which has no result before."""
+        history = await self._owner.get(f"{APP_PATH}/history")
+        age = self._cluster.manager.clock.now() - datetime.fromisoformat(
+            history[-1]["CreatedAt"]
+        )
+        if history[-1]["Source"] == "docker" and age.total_seconds() < _BATCH_SECONDS:
+            history[-1]["State"] = "unfinished"
+        self._check_step(history)
 
     async def at_rest(self) -> Rest:
         seen, now = self._seen, await self._look()

@@ -47,10 +47,14 @@ def what_failed_returns_only_on_request(seen: Witness, write: Write) -> Broken:
     service, before, after = write
     allowed = {text for command in seen.open for text in command.names}
     allowed |= seen.proven.get(service, set())
-    if service not in seen.has_worked and seen.is_failing(write):
-        allowed |= seen.had[service]  # an automatic rollback has no better choice
     if after and not (before and before.key):
         allowed.add(after.key)  # the service needs the secret, and has no value to keep
+    if (
+        after
+        and not (before and before.DB)
+        and any(after.DB in one for one in seen.proven.values())
+    ):
+        allowed |= {after.DB} - seen.rest.failed_settings  # it gets what the others run
     if service == CRON and any(command.name == "rollback" for command in seen.open):
         allowed |= seen.had[service]  # it fails no release that has left it unchanged
     if unasked := (write.brought & seen.failed) - allowed:

@@ -112,7 +112,6 @@ class Witness:
         exited: the services that are no jobs, but whose tasks exit with 0.
         untried: the images and values that a service had while it needed no task.
         proven_before: what had worked, or was untried, when the last command began.
-        has_worked: the services that have worked since they were last created.
         failed: the images that have crashed, and the values that failed and were not set again.
         edited: the images and values of manual edits that nothing has replaced.
         worked: the releases that worked, oldest first. None stands for commands that overlapped
@@ -133,7 +132,6 @@ class Witness:
         self.proven_before: dict[str, set[str]] = {}
         self.exited: set[str] = set()
         self.untried: set[str] = set()
-        self.has_worked: set[str] = set()
         self.failed: set[str] = set()
         self.edited: set[str] = set()
         self.ever_edited: set[str] = set()
@@ -276,8 +274,6 @@ class Witness:
             if after is None or after.job_status is not None:
                 self.exited.discard(key)
             self.had.setdefault(key, set()).update(write.brought)
-            if after is None:
-                self.has_worked.discard(key)
             if write.before and not (write.after and write.after.has(CRASH, key)):
                 self.edited -= Write(key, write.after, write.before).brought
 
@@ -303,10 +299,13 @@ class Witness:
             self._cluster.described(task.service_spec),
             self._cluster.memory.task(task.id),
         )
-        is_up = found and found.status.state in (TaskState.RUNNING, TaskState.COMPLETE)
+        is_job = found is not None and found.job_iteration is not None
+        is_up = found and found.status.state in (
+            TaskState.RUNNING,
+            *[TaskState.COMPLETE] * is_job,
+        )
         if is_up and not spec.has(SILENT, service):
             self.proven.setdefault(service, set()).update(spec.task)
-            self.has_worked.add(service)
 
 
 def images_of(entry: Mapping) -> dict[str, str]:

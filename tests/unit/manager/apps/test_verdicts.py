@@ -22,6 +22,14 @@ async def test_crash_loop_fails_every_deploy(shop: AppCluster) -> None:
 
 
 @simulated
+async def test_spec_that_has_failed_is_not_restored(shop: AppCluster) -> None:
+    await shop.deploy(project(web="crash:1"))
+    (failure,) = (await shop.deploy(project(web="crash:2"))).failures
+    assert "was not rolled back, its update is paused" in failure.outcome
+    assert shop.images() == {"web": "crash:2"}
+
+
+@simulated
 async def test_failed_update_is_rolled_back(shop: AppCluster) -> None:
     await shop.deploy(project(web="web", host={"image": "web", "network_mode": "host"}))
     verdict = await shop.deploy(
