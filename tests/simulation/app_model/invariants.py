@@ -49,11 +49,8 @@ def what_failed_returns_only_on_request(seen: Witness, write: Write) -> Broken:
     allowed |= seen.proven.get(service, set())
     if after and not (before and before.key):
         allowed.add(after.key)  # the service needs the secret, and has no value to keep
-    if (
-        after
-        and not (before and before.DB)
-        and any(after.DB in one for one in seen.proven.values())
-    ):
+    is_new = after and after.DB and not (before and before.DB)
+    if is_new and any(after.DB in proven for proven in seen.proven.values()):
         allowed |= {after.DB} - seen.rest.failed_settings  # it gets what the others run
     if service == CRON and any(command.name == "rollback" for command in seen.open):
         allowed |= seen.had[service]  # it fails no release that has left it unchanged

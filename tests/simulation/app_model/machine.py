@@ -118,7 +118,9 @@ def _lines(rng: random.Random, kind: str, history: History) -> Iterator[str]:
     commands = [row for row in commands if kept[row[0]]]
     timing = {"then": (*_PAUSES, *[None] * rng.choice((3, 6, 30))), "leaves": _SOMETIMES}
     if kind == "twin":
-        timing = {"leader": (None, 0, 1, 2, 3, 5, 7, 9, 12), "gap": (0, 0, 3, 10)}
+        # A dependency that crashes while no manager leads is never seen to have started.
+        gaps = (0,) if "depends=1" in first else (0, 0, 3, 10)
+        timing = {"leader": (None, 0, 1, 2, 3, 5, 7, 9, 12), "gap": gaps}
     while len(history.lines) < STEPS:
         command, choices = rng.choice(commands)
         if len(history.owner.model.states) > MOST_STATES and "then=" in history.lines[-1]:

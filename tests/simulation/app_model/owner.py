@@ -241,7 +241,7 @@ class Owner:
 
     async def docker_scale(self, service, replicas) -> None:
         path, spec = await self._inspect(service)
-        if spec["Mode"]["Replicated"]["Replicas"] != replicas:
+        if self.shape.free or spec["Mode"]["Replicated"]["Replicas"] != replicas:
             spec["Mode"]["Replicated"]["Replicas"] = replicas
             self._ask({service: {"replicas": replicas}})
             await self._send(path, spec, App.docker_scale, service, replicas)
