@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from shoal.model.apps.journal import Outcome, SpecEntry, Writer
 from shoal.model.apps.ledger import AppLedger, Attempt, VersionFacts
-from shoal.model.apps.scale import are_same_specs, is_same_spec
+from shoal.model.apps.scale import are_same_specs, is_same_spec, spec_digest
 from shoal.model.apps.versions import EDIT, ENGINE_API, SHOAL_DEPLOY, AppVersion, VersionState
 from shoal.model.defaults import job_schedule
 from shoal.model.spec.service import ServiceSpec
@@ -124,7 +124,11 @@ class History(Struct, frozen=True, kw_only=True):
             if version.state is VersionState.FAILED and is_of_settings(version)
             if name in self.facts(version).untried
         ]
-        earlier = (version.services[name] for version in reversed(same))
+        failed = {
+            entry.digest for entry in self.journals[name] if entry.outcome is Outcome.FAILED
+        }
+        specs = (version.services[name] for version in reversed(same))
+        earlier = (other for other in specs if spec_digest(other) not in failed)
         return next(
             (
                 one
@@ -140,7 +144,7 @@ class History(Struct, frozen=True, kw_only=True):
         A broken service that is still there does not count against a deploy that left it out,
         nor against any release if it has never worked: a rollback would leave it alone too.
         A rollback that has restored its services counts once another deploy has followed it.
-        A partly updated app counts if a hotfix gave it its release.
+        A partly updated app counts if a hotfix or a rollback gave it its release.
         """
         running = self.release_of(self.live)
 
@@ -159,7 +163,7 @@ class History(Struct, frozen=True, kw_only=True):
         def is_hotfix(version: AppVersion) -> bool:
             # Before 0.4, which added `values`, a failed deploy's remains became a client's.
             is_of_client = version.source == ENGINE_API and bool(self.facts(version).values)
-            return is_of_client or version.source == EDIT
+            return is_of_client or version.source == EDIT or bool(version.restores)
 
         good = list(filter(has_worked, self.versions))
         hotfixes = [self.release(version) for version in good if is_hotfix(version)]

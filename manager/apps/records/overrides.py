@@ -91,11 +91,13 @@ def _has_removals(view: View, history: History) -> bool:
 
 def _base(history: History, spec: ServiceSpec, before: ServiceSpec | None) -> AppVersion | None:
     """Return the version with a spec's files and values. A stack file gets no failed ones."""
-    written = [entry for entry in history.journals[spec.name] if entry.by is Writer.CLIENT]
-    is_from_file = bool(written) and written[-1].is_from_file
-    return history.holder(spec) or history.holder(
-        history.working(spec.name) if is_from_file else before
-    )
+    earlier = history.working(spec.name) if _is_from_file(history, spec.name) else before
+    return history.holder(spec) or history.holder(earlier)
+
+
+def _is_from_file(history: History, name: str) -> bool:
+    written = [entry for entry in history.journals[name] if entry.by is Writer.CLIENT]
+    return bool(written) and written[-1].is_from_file
 
 
 def _version(
@@ -108,6 +110,7 @@ def _version(
     bases = {name: _base(history, specs[name], before.get(name)) for name in sorted(specs)}
     releases = {name: history.release_number(specs[name]) or version.number for name in bases}
     values = {name: history.values(base).get(name, 0) for name, base in bases.items()}
+    values |= {name: 0 for name in awaited if _is_from_file(history, name)}  # it has none
     caught_up = {  # a stack file may have a service just as it runs
         name
         for name in awaited

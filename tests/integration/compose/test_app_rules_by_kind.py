@@ -183,6 +183,16 @@ def test_half_failed_stack_deploy_is_rolled_back_as_a_whole(action, is_adopted):
 
 
 @with_app
+async def test_stack_deploy_leaves_no_service_behind_in_values(app):
+    await deploy(app, "web:1")
+    await app.set(WEB="crash")
+    assert behind(app) == ("web",)
+    await stack_deploy(app, "rollback", web="web:2", worker="worker:2")
+
+    assert behind(app) == ()
+
+
+@with_app
 async def test_successful_stack_deploy_is_a_whole_release(app):
     await stack_deploy(app, "rollback", web="web:1", db="db:1")
     await stack_deploy(app, "rollback", web="web:2", db="crash")

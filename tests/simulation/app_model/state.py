@@ -161,11 +161,12 @@ class State:
 
     def _settled(self, version: Version) -> dict:
         specs, state = version.specs, version.state
+        working = dict(zip(SERVICES, self.versions.code_of(self.last_good), strict=True))
         unproven = frozenset(
             s
-            for s in version.unproven
-            if specs[s].image != self.last_good[s].image
-            or (s in version.awaited and not self._works(s, specs[s]))
+            for s, code in zip(SERVICES, version.code, strict=True)
+            if s in version.unproven and not self._works(s, specs[s])
+            if s in version.awaited or code != working[s]
         )
         awaited = version.awaited & unproven
         crashed = frozenset(s for s in version.crashed if not self._works(s, specs[s]))

@@ -108,14 +108,14 @@ class Versions(tuple[Version, ...]):
         return False
 
     def worked(self, has_attempt: bool) -> list[Version]:
-        """Rule 2. A partly updated app counts if a hotfix gave it its release."""
+        """Rule 2. A partly updated app counts if a hotfix or a rollback gave it its release."""
         good = [
             v
             for v in self
             if v.state == "deployed"
             or (v.is_restored and (has_attempt or v is not self.last_change))
         ]
-        hotfixes = {v.code for v in good if v.source in ("docker", "edit")}
+        hotfixes = {v.code for v in good if v.source in ("docker", "edit", "rollback")}
         return [v for v in good if (not v.behind or v.code in hotfixes) and not v.unproven]
 
     def kept(self) -> set[Release]:
