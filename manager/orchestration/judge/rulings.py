@@ -290,10 +290,14 @@ class _Hearing:
                 notes, pause=Pause(finding=finding, took=took, began=now, calm=now)
             )
 
+    def _is_warm(self) -> bool:
+        """Whether failed reads have been counted for a while."""
+        warm = self._notes.periods.get(Harm.FAILED_READS)
+        return warm is not None and self._now.at - warm.at >= _WARM_UP
+
     def _reads_decide_soon(self) -> bool:
         """Whether reads fail too, so that a pause would only delay the verdict."""
-        warm = self._notes.periods.get(Harm.FAILED_READS)
-        if warm is not None and self._now.at - warm.at >= _WARM_UP:
+        if self._is_warm():
             return False
         period = self._since(self._notes.cold)
         return 2 * harms.failed_reads(period, 0.5).new_harmed >= max(
@@ -307,7 +311,8 @@ class _Hearing:
             return Outcome.PASSED, broken
         doubts = [finding for finding in findings if self._is_doubt(finding)]
         is_second_look = bool(notes.pauses) and self._now.at - notes.pauses[-1] < _SECOND_LOOK
-        is_open = bool(doubts or notes.pause) or is_second_look or self._awaits_probes()
+        is_open = bool(doubts or notes.pause) or is_second_look
+        is_open = is_open or self._awaits_probes() or self._fails_unjudged()
         if is_open and self._elapsed < longest(settings):
             return None
         requests, probes = self._new.requests, probes_text(self._reading.probes)
@@ -324,6 +329,13 @@ class _Hearing:
             return Outcome.NOT_JUDGED, f"too many requests fail to compare ({self._failures()})"
         failures = f" ({self._failures()})" if self._new.failed else ""
         return Outcome.PASSED, f"no harm seen in {requests_text(requests)}{failures}"
+
+    def _fails_unjudged(self) -> bool:
+        """Whether reads have failed in a warm-up that is not over, or has only just ended."""
+        if self._is_warm():
+            return False
+        period = self._since(self._notes.cold)
+        return harms.failed_reads(period, self._notes.share / 100).is_suspicious
 
     def _failures(self) -> str:
         new, old = self._new, self._old

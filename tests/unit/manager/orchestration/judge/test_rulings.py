@@ -59,6 +59,14 @@ def test_rollback_has_the_numbers_of_both_versions():
     assert last.result.new == RequestCounts(requests=35, failed=14)
 
 
+@pytest.mark.parametrize("seconds", [1, 5, 6])
+def test_short_canary_waits_for_the_end_of_a_warm_up_with_failures(seconds):
+    brief = replace(CANARY, settings=replace(CANARY.settings, seconds=seconds))
+    failing = Sides(old=reads(45), new=reads(5, 2), again=reads(2))
+    assert rulings(failing, brief)[-1].outcome is Outcome.ROLL_BACK
+    assert len(rulings(Sides(old=reads(180), new=reads(20)), brief)) == seconds + 1
+
+
 def test_candidate_that_traefik_marks_as_down_is_rolled_back():
     assert rulings(Sides(old=reads(45), again=reads(5)))[-1].outcome is Outcome.ROLL_BACK
 
