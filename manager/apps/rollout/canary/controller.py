@@ -132,11 +132,11 @@ class _CanaryRun:
         elif canary.phase is CanaryPhase.STARTING:
             await self._await_candidate(canary, candidate)
             return _STARTING_SECONDS
-        elif traffic is None:
+        elif traffic is None and not canary.awaits_routes:
             return _UNJUDGED_SECONDS
         elif trouble := _crash(self._view, self._look(canary, candidate), candidate):
             await self._fail(canary, trouble)
-        else:
+        elif traffic is not None:
             await self._judge(canary, service, candidate, traffic)
             if self._notes.rounds and not self._probes:  # the judge counts from their answers
                 return _STARTING_SECONDS
