@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes
-from manager.apps.records.manual_edits import REPLICAS, edits_of, storing_edits
+from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_of, storing_edits
 from manager.apps.state.failed_values import judged_history
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator import spec_journal
@@ -118,22 +118,25 @@ class AppRecords:
     async def forget_edits(
         self, services: Collection[str], unscaled: Collection[str], until: datetime
     ) -> None:
-        """Forget the edits, up to `until`, of services that match the project again.
+        """Forget the edits, up to `until`, that the project has taken over for these services.
 
-        Manual scaling is kept for `unscaled` services, whose Compose file sets no replicas.
+        Those that it has undone stay, because a rollback may restore them. So does manual
+        scaling of `unscaled` services, whose Compose file sets no replicas.
         """
-        if not edits_of(self._memory, self._app):
+        view = self._memory
+        if not edits_of(view, self._app):
             return
 
         def decide() -> Sequence[Change]:
-            kept = tuple(
+            edits = edits_of(view, self._app)
+            taken_over = {
                 edit
-                for edit in edits_of(self._memory, self._app)
-                if edit.service not in services
-                or edit.time > until
-                or (edit.setting == REPLICAS and edit.service in unscaled)
-            )
-            return storing_edits(self._memory, self._app, kept, self._clock.now())
+                for name in services
+                for edit in edits_in_effect(view, edits, name)
+                if edit.time <= until and not (edit.setting == REPLICAS and name in unscaled)
+            }
+            kept = tuple(edit for edit in edits if edit not in taken_over)
+            return storing_edits(view, self._app, kept, self._clock.now())
 
         await self.write(decide)
 
