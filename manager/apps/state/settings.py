@@ -94,13 +94,23 @@ class SettingsState(Struct, frozen=True, kw_only=True):
     def without_failed(self) -> "SettingsState":
         """Take failed values out of the specs that have not worked with them."""
         running = {
-            name: {
-                **values,
-                **{k: v for k, v in self.accepted.get(name, {}).items() if k in self.failed},
+            name: dict(values)
+            | {
+                key: kept
+                for key, kept in self.accepted.get(name, {}).items()
+                if key in self.failed and not _lacks_file(kept, values.get(key))
             }
             for name, values in self.running.items()
         }
         return replace(self, running=running)
+
+
+def _lacks_file(accepted: Kept | None, running: Kept | None) -> bool:
+    """Whether only the running spec has a secret that the Compose files need."""
+    if accepted is None or running is None or running.entry.services:
+        return False
+    files = {one.file for one in running.mounted if one.secret_id == running.entry.value}
+    return accepted.entry.is_removed and not files <= {one.file for one in accepted.mounted}
 
 
 class ValueReader:
