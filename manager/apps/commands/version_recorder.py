@@ -22,7 +22,7 @@ from manager.apps.state.app_records import AppRecords
 from manager.control.lookup import find_service
 from manager.control.operations import Operations
 from manager.control.services import ServiceUpdate, Storing
-from manager.orchestration.orchestrator.spec_journal import entries_of, journaled
+from manager.orchestration.orchestrator.spec_journal import entries_of, journaled, last_version
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from manager.view import View
@@ -166,10 +166,10 @@ class VersionRecorder:
             batch = self._batches[app] = _Batch(current_caller(), is_of_stack)
         pause = STACK_PAUSE_SECONDS if is_of_stack else PAUSE_SECONDS
         batch.ends_at = now + pause
-        if batch.after != self._last_number(app):
+        if batch.after != last_version(self._memory, app):
             await self._operations.barrier.wait()  # without a quorum the request fails here
             await AppRecords(self._operations, self._clock, app).store_history()
-            batch.after, batch.ends_at = self._last_number(app), monotonic() + pause
+            batch.after, batch.ends_at = last_version(self._memory, app), monotonic() + pause
         return batch
 
     def _has_failed(self, batch: _Batch) -> bool:
@@ -182,11 +182,6 @@ class VersionRecorder:
         batch = self._batches.get(app)
         is_open = batch and monotonic() < batch.ends_at and batch.caller == current_caller()
         return batch if is_open else None
-
-    def _last_number(self, app: str) -> int:
-        return max(
-            (version.number for version in stored_versions(self._memory, app)), default=0
-        )
 
 
 def _confirms(view: View, before: Service, after: Service) -> bool:

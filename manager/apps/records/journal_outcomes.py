@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.history import History, Specs
 from manager.apps.records.versions import running_rollout
-from manager.orchestration.orchestrator.spec_journal import working_spec
+from manager.orchestration.orchestrator.spec_journal import last_outcome, working_spec
 from manager.view import View
 from shoal.model.apps.journal import Outcome, Writer
 from shoal.model.apps.ledger import VersionFacts
@@ -38,8 +38,7 @@ def outcome_in(history: History, version: AppVersion, name: str) -> Outcome | No
     """Return the outcome of the spec that a version wrote for a service, if it wrote one."""
     entries = history.journals.get(name, ())
     if name in history.facts(version).untried:  # a later version may have tried it
-        digest = spec_digest(version.services[name])
-        return next((e.outcome for e in reversed(entries) if e.digest == digest), None)
+        return last_outcome(entries, version.services[name])
     own = [
         index
         for index, entry in enumerate(entries)

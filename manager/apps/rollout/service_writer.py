@@ -29,6 +29,8 @@ from manager.orchestration.orchestrator.readiness import update_state
 from manager.orchestration.orchestrator.spec_journal import (
     entries_of,
     is_unpromoted,
+    last_version,
+    newest_version,
     undone,
 )
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
@@ -41,10 +43,9 @@ from manager.view import is_stopped
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.apps.journal import SpecJournal
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.scale import is_same_spec
-from shoal.model.apps.versions import AppVersion, app_of, short_name
+from shoal.model.apps.versions import app_of, short_name
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import image_registry
 from shoal.model.errors import Conflict, FailedPrecondition, PermissionDenied, ResourceExhausted
@@ -97,11 +98,9 @@ class ServiceWriter:
 
     async def _close_clients_version(self, step: ServiceStep) -> None:
         """What clients have changed meanwhile is a release of its own."""
-        view = self._memory
-        last = max((v.number for v in view.all_keyed(AppVersion, self._app)), default=0)
-        journals = view.all_keyed(SpecJournal, self._app)
-        if step.action is not Action.KEEP and any(
-            journal.entries[-1].app_version > last for journal in journals
+        view, app = self._memory, self._app
+        if step.action is not Action.KEEP and newest_version(view, app) > last_version(
+            view, app
         ):
             await AppRecords(self._operations, self._clock, self._app).store_history()
 

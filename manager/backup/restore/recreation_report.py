@@ -11,7 +11,12 @@ from manager.backup.restore.progress import progress_in
 from manager.backup.restore.recreation_steps import awaited_volumes
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import all_volumes, written_host_paths
-from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of, trouble_of
+from manager.orchestration.orchestrator.readiness import (
+    CRASHES,
+    NO_NODE,
+    readiness_of,
+    trouble_of,
+)
 from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
@@ -36,8 +41,6 @@ from shoal.model.take_over import TAKE_OVER_COMMAND
 from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import VolumeClaim
 
-_CRASHES = 3
-"""A service that has failed this often is not waited for."""
 _NAMED = 10
 
 
@@ -89,7 +92,7 @@ def _services(
         tasks = readiness_of(view, service)
         blocked, reason = tasks.blocked, ""
         crashed = [task for task in tasks.crashed if task.created_at >= record.created_at]
-        is_stuck = tasks.lacks_nodes or bool(tasks.given_up) or len(crashed) >= _CRASHES
+        is_stuck = tasks.lacks_nodes or bool(tasks.given_up) or len(crashed) >= CRASHES
         if tasks.is_ready:
             is_stuck = False
         elif unmet := _unmet_constraint(view, service):

@@ -3,10 +3,14 @@
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.slots import compare_specs
-from manager.orchestration.orchestrator.spec_journal import entries_of, working_spec
+from manager.orchestration.orchestrator.spec_journal import (
+    entries_of,
+    last_outcome,
+    working_spec,
+)
 from manager.view import View
 from shoal.model.apps.journal import Outcome
-from shoal.model.apps.scale import is_same_spec, spec_digest, with_scale_of
+from shoal.model.apps.scale import is_same_spec, with_scale_of
 from shoal.model.defaults import mode_of
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
@@ -24,9 +28,8 @@ def fallback_spec(view: View, service: Service) -> ServiceSpec | None:
         return working
     if is_same_spec(previous, service.spec):
         return previous
-    digest = spec_digest(previous)
-    outcomes = [entry.outcome for entry in entries_of(view, service) if entry.digest == digest]
-    return None if outcomes[-1:] == [Outcome.FAILED] else previous
+    has_failed = last_outcome(entries_of(view, service), previous) is Outcome.FAILED
+    return None if has_failed else previous
 
 
 def has_working_spec(view: View, service: Service) -> bool:

@@ -95,11 +95,11 @@ def journaled(
     """
     if not (app := journal_app(after)):
         return ()
-    last = _last_version(view, app)
+    last = last_version(view, app)
     entry = SpecEntry(
         by=Writer.ROLLOUT if rollout else Writer.CLIENT,
         digest=spec_digest(after.spec),
-        after=_newest_version(view, app) if rollout else last,
+        after=newest_version(view, app) if rollout else last,
         app_version=rollout.app_version if rollout else last + 1,
         rollout=rollout.uid if rollout else "",
         is_from_file=is_from_file,
@@ -124,7 +124,7 @@ def undone(
     entry = SpecEntry(
         by=Writer.UNDO,
         digest=spec_digest(after.spec),
-        after=_newest_version(view, app),
+        after=newest_version(view, app),
         app_version=closed.app_version,
     )
     return _appending(view, before, after, entries, entry)
@@ -181,13 +181,20 @@ def _appending(
     return _storing(view, after, (*entries[:-1], closed, entry))
 
 
-def _last_version(view: View, app: str) -> int:
+def last_outcome(entries: Entries, spec: ServiceSpec) -> Outcome | None:
+    """Return what a spec showed when the service last had it."""
+    digest = spec_digest(spec)
+    return next((entry.outcome for entry in reversed(entries) if entry.digest == digest), None)
+
+
+def last_version(view: View, app: str) -> int:
+    """Return the number of the app's newest stored version; 0 if it has none."""
     return max((version.number for version in view.all_keyed(AppVersion, app)), default=0)
 
 
-def _newest_version(view: View, app: str) -> int:
+def newest_version(view: View, app: str) -> int:
     """Return the last version's number, or that of the clients' unstored one."""
-    last = _last_version(view, app)
+    last = last_version(view, app)
     journals = (view.keyed(SpecJournal, journal_key(one)) for one in view.services_of_app(app))
     entries = (entry for journal in filter(None, journals) for entry in journal.entries[-2:])
     return last + any(entry.app_version == last + 1 for entry in entries)
