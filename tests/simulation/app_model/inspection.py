@@ -1,7 +1,7 @@
 """Looks at the cluster after each step, and applies the invariants."""
 
+import asyncio
 from collections.abc import Callable
-from datetime import datetime
 from functools import partial
 
 from manager.replicas import is_asleep
@@ -15,8 +15,7 @@ from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.app_model.specs import CRASH, CRON
 from tests.simulation.app_model.witness import DOCKER, Command, Rest, Write, images_of
 
-_BATCH_SECONDS = 3
-"""The API cuts off the fractions of a second."""
+_BATCH_SECONDS = 2
 _RESULTS = ("deployed", "partial", "failed")
 
 
@@ -39,10 +38,8 @@ class Inspector:
     async def after_step(self) -> None:
         """Writes of docker within two seconds are one version, which has no result before."""
         history = await self._owner.get(f"{APP_PATH}/history")
-        age = self._cluster.manager.clock.now() - datetime.fromisoformat(
-            history[-1]["CreatedAt"]
-        )
-        if history[-1]["Source"] == "docker" and age.total_seconds() < _BATCH_SECONDS:
+        age = asyncio.get_running_loop().time() - self._seen.docker_at
+        if history[-1]["Source"] == "docker" and age < _BATCH_SECONDS:
             history[-1]["State"] = "unfinished"
         self._check_step(history)
 

@@ -31,7 +31,7 @@ from tests.simulation.app_model.specs import (
     Shape,
     Spec,
 )
-from tests.simulation.app_model.versions import Release
+from tests.simulation.app_model.versions import Release, is_same
 from tests.simulation.app_model.witness import Command, Witness, Write, images_of
 
 APP_PATH = "/shoal/v1/apps/shop"
@@ -250,7 +250,8 @@ class Owner:
         previous = self.cluster.service(service).previous_spec
         if previous and not self.cluster.described(previous).has(SILENT, service):
             (path, spec), old = await self._inspect(service), self.cluster.described(previous)
-            self._ask({service: {"image": old.image}})
+            is_scale = is_same(old, self.cluster.described(self.cluster.service(service).spec))
+            self._ask({service: {} if is_scale else {"image": old.image}})
             self.command.names = set(old.task)
             restarts = previous.task_template.force_update != spec["TaskTemplate"].get(
                 "ForceUpdate", 0
@@ -260,7 +261,6 @@ class Owner:
             )
 
     async def change_leader(self, gap=0) -> None:
-        self.model.apply(App.disturb_judge)
         await self.cluster.change_leader(gap)
 
     async def wait(self) -> None:

@@ -254,7 +254,6 @@ class App(State):
         self.reverted -= {service}
 
     def restart(self, service: str) -> None:
-        self.disturb_judge()
         if self._phase(service) == "canary":
             self._interrupt(service)
         if self._phase(service) in ("", *UNWRITTEN) and service not in self.stopped:
@@ -266,15 +265,6 @@ class App(State):
         self.health[service] = "trial"
 
     # Canaries
-
-    def disturb_judge(self) -> None:
-        step = self.steps.get("web")
-        if (
-            step
-            and step.is_judged
-            and self.maybe("the update ends before it has enough requests")
-        ):
-            self.steps["web"] = step._replace(is_judged=False)
 
     def promote(self) -> None:
         if self._phase("web") == "canary":
@@ -289,6 +279,6 @@ class App(State):
             and self.canary != "skip"
             and self.maybe("an abort comes too late once the update is complete")
         ):
-            self.steps["web"] = self.steps["web"]._replace(is_judged=True)
+            self.steps["web"] = self.steps["web"]._replace(is_aborted=True)
             self.health["web"] = "trial"
         self.is_refused = None

@@ -30,7 +30,7 @@ class Step(NamedTuple):
     is_kept: bool  # the service had the spec already
     phase: str = "waiting"
     is_ahead: bool = False  # of the promotion
-    is_judged: bool = False  # its errors are noticed only during the update
+    is_aborted: bool = False  # during its update
     is_blamed: bool = False  # for the failure, with its values
 
 
@@ -277,10 +277,8 @@ class State:
             spec = self.steps["web"].spec
             if self._is_skipped("web"):
                 yield State._enter, "web", "failed"
-            if self.canary != "preview" and (spec.has(CRASH, "web") or spec.has(ERRORS, "web")):
+            if spec.has(CRASH, "web") or (self.canary != "preview" and spec.has(ERRORS, "web")):
                 yield (State._reject_canary,)
-                if self.canary == "auto" and not spec.has(CRASH, "web"):
-                    yield (State._judge_late,)
             elif self.canary == "auto":
                 yield State._enter, "web", "promoted"
         if self.steps and all(step.phase in ("done", "failed") for step in self.steps.values()):
@@ -290,7 +288,7 @@ class State:
         phase, is_stopped = self._phase(service), service in self.stopped
         if self.health[service] == "trial" and not is_stopped:
             is_bad = spec.has(CRASH, service) or (
-                phase == "written" and self.steps[service].is_judged
+                phase == "written" and self.steps[service].is_aborted
             )
             yield State._fail_update if is_bad else State._prove, service
         elif phase == "written":
@@ -315,9 +313,6 @@ class State:
 
     def _reject_canary(self) -> None:
         self._fail_step("web", is_blamed=True)
-
-    def _judge_late(self) -> None:
-        self.steps["web"] = self.steps["web"]._replace(phase="promoted", is_judged=True)
 
     def _begin(
         self, command: str, specs: Specs, canary: str, restored: Version | None = None
@@ -361,9 +356,6 @@ class State:
             self._enter(service, "failed")
         elif is_first and self.canary != "skip" and self._gets_canary(step.spec):
             self._enter(service, "canary")
-            is_crashing = self.canary == "preview" and step.spec.has(CRASH, service)
-            if is_crashing and self.maybe("a preview fails if it crashes before it is seen"):
-                self.canary = "hold"
         elif is_first and self.canary in HOLDS:
             self._fail_step(service)  # its canary cannot start any more
         elif step.is_kept and not is_same(step.spec, self.specs[service]):

@@ -118,6 +118,7 @@ class Witness:
             or had no clear result, and so may have added releases.
         is_after_failure: whether the last change of the release has failed; None if unclear.
         versions: the history's entries, as they were when they first had a result.
+        docker_at: when the last command of `docker` began.
     """
 
     def __init__(self, cluster: Cluster) -> None:
@@ -140,6 +141,7 @@ class Witness:
         self.is_after_failure: bool | None = False
         self.versions: dict[int, dict] = {}
         self.rest: Rest | None = None
+        self.docker_at = 0.0
         self.on_write = lambda _write: None
         self._crashed_values: set[str] = set()
         cluster.memory.listen(self._on_events)
@@ -183,6 +185,8 @@ class Witness:
     def begin(self, command: Command) -> None:
         self.open.append(command)
         self.fresh.append(command)
+        if command.name in DOCKER:
+            self.docker_at = asyncio.get_running_loop().time()
         self.failed -= command.names & self._crashed_values
         for key, service in self._cluster.services().items():
             if key == CRON or is_stopped(self._cluster.memory, service):
@@ -227,7 +231,8 @@ class Witness:
             case "failed":
                 self.is_after_failure = True
             case "nothing":
-                pass
+                if command.exit == 0 and self.is_after_failure:  # a rollback has answered it
+                    self.is_after_failure = False
             case _:
                 self.worked.append(None)
                 self.is_after_failure = None
