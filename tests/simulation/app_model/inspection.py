@@ -55,9 +55,13 @@ class Inspector:
         return now
 
     def outcome(self) -> dict:
-        """Return what a user would compare between two runs of the same commands."""
+        """Return what a user would compare between two runs of the same commands.
+
+        How many tasks an update replaces before it pauses depends on the time of the crash.
+        """
         now, last = self._seen.rest, self._seen.previous
         notices = (event.get("Notice", "") for event in (last.output if last else ()))
+        paused = {key for key, spec in now.specs.items() if spec.has(CRASH, key)}
         return {
             "exit status": last and last.exit,
             "undone edits": [text.partition(" by ")[0] for text in notices if "undoes" in text],
@@ -65,7 +69,7 @@ class Inspector:
             "stopped services": now.stopped,
             "failed values": now.failed_settings,
             "verdict": now.verdict,
-            "services behind": now.status.get("Behind"),
+            "services behind": set(now.status.get("Behind", ())) - paused,
             **{f"version {e['Version']}": (e["State"], images_of(e)) for e in now.history},
             "newest version": now.history[-1]["Version"],
         }
