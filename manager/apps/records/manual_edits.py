@@ -128,7 +128,7 @@ def undone_edits(edits: Iterable[ManualEdit], change: SpecChange) -> Iterator[st
         return
     old, new = _digests(before), _digests(after)
     for edit in own:
-        if after is None and edit.setting != EXISTENCE:
+        if not (before and after) and edit.setting != EXISTENCE:
             continue
         if _is_in_effect(edit, old) and not _is_in_effect(edit, new):
             where = "in the dashboard" if edit.via == "dashboard" else "through the API"

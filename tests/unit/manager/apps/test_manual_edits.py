@@ -101,6 +101,17 @@ async def test_edit_copied_into_project_is_no_longer_a_risk(api: Api) -> None:
     assert not await risks(client, request(environment={"MODE": "c"}))
 
 
+async def test_undone_edit_is_no_risk_when_its_service_is_created_again(api: Api) -> None:
+    manager, client = api
+    project = request()
+    project["Document"]["services"]["db"] = {"image": IMAGE, "deploy": {"replicas": 0}}
+    await post(client, f"{APP}/deploy", project)
+    await post(client, f"{APP}/edit", await edited(client, "MODE: a", "OTHER: a"))
+    assert (await post(client, f"{APP}/deploy", project))["Verdict"]["Succeeded"]
+    await manager.operations.services.remove("shop_web")
+    assert not await risks(client, project)
+
+
 async def test_reverted_edit_and_kept_scale_are_not_risky(api: Api) -> None:
     _, client = api
     await post(client, f"{APP}/deploy", request())
