@@ -310,9 +310,9 @@ class _Hearing:
         if broken := self._broken_old_version():
             return Outcome.PASSED, broken
         doubts = [finding for finding in findings if self._is_doubt(finding)]
+        doubts += self._failed_warm_up()
         is_second_look = bool(notes.pauses) and self._now.at - notes.pauses[-1] < _SECOND_LOOK
-        is_open = bool(doubts or notes.pause) or is_second_look
-        is_open = is_open or self._awaits_probes() or self._fails_unjudged()
+        is_open = bool(doubts or notes.pause) or is_second_look or self._awaits_probes()
         if is_open and self._elapsed < longest(settings):
             return None
         requests, probes = self._new.requests, probes_text(self._reading.probes)
@@ -330,12 +330,10 @@ class _Hearing:
         failures = f" ({self._failures()})" if self._new.failed else ""
         return Outcome.PASSED, f"no harm seen in {requests_text(requests)}{failures}"
 
-    def _fails_unjudged(self) -> bool:
-        """Whether reads have failed in a warm-up that is not over, or has only just ended."""
-        if self._is_warm():
-            return False
-        period = self._since(self._notes.cold)
-        return harms.failed_reads(period, self._notes.share / 100).is_suspicious
+    def _failed_warm_up(self) -> list[Finding]:
+        """Return the failed reads of a warm-up that is not over, or has only just ended."""
+        finding = harms.failed_reads(self._since(self._notes.cold), self._notes.share / 100)
+        return [finding] if finding.is_suspicious and not self._is_warm() else []
 
     def _failures(self) -> str:
         new, old = self._new, self._old
