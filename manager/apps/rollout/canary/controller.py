@@ -190,10 +190,12 @@ class _CanaryRun:
         """Hold once the preview URL works; until then the old version would answer it."""
         if late := await self._tools.await_routes(service):
             _log.warning("canary not routed", service=service.spec.name, nodes=late)
-        if (canary := self._canary()) is not None and canary.awaits_routes:
-            await self._write(
-                replace(canary, deadline=None, updated_at=self._tools.clock.now())
-            )
+        canary, candidate = self._canary(), self._view.service(self._first.candidate)
+        if canary is None or candidate is None or not canary.awaits_routes:
+            return
+        if not _crash(self._view, self._look(canary, candidate), candidate):  # `step` fails it
+            now = self._tools.clock.now()
+            await self._write(replace(canary, deadline=None, updated_at=now))
 
     async def _judge(
         self, canary: Canary, service: Service, candidate: Service, traffic: Traffic
