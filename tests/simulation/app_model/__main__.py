@@ -13,6 +13,9 @@ from tests.simulation.app_model.machine import KINDS, explore
 from tests.simulation.app_model.possibilities import Difference
 from tests.simulation.quiet import quiet
 
+_PROGRESS = 100
+"""A line is printed after this many histories."""
+
 
 def run_seed(seed: int, kind: str) -> tuple[Counter[str], str, float]:
     """Return a history's commands, the report of its difference, and its processor time."""
@@ -44,6 +47,8 @@ def main() -> int:
     with multiprocessing.get_context("fork").Pool(options.jobs) as pool:
         for commands, report, cost in pool.imap(partial(run_seed, kind=options.kind), seeds):
             counts, histories, seconds = counts + commands, histories + 1, seconds + cost
+            if histories % _PROGRESS == 0:
+                print(f"{counts.total()} steps so far", flush=True)
             if report:
                 differences += 1
                 print(report, flush=True)

@@ -1,6 +1,7 @@
 """Compares what runs, and what the API reports, with the model."""
 
 import asyncio
+from datetime import timedelta
 from operator import methodcaller
 
 from manager.view import is_stopped
@@ -17,6 +18,8 @@ from tests.simulation.app_model.witness import Rest
 
 _QUIET_SECONDS = 8
 _PATIENCE_SECONDS = 600
+_FIRST_CRASHES = timedelta(seconds=10)
+"""A new service has no update to wait for, and has failed only after its third crash."""
 
 
 def compare_specs(owner: Owner) -> None:
@@ -46,6 +49,11 @@ def _is_busy(cluster: Cluster) -> bool:
     view = cluster.memory
     return (
         bool(cluster.git.building)
+        or any(
+            cluster.manager.clock.now() < service.created_at + _FIRST_CRASHES
+            and cluster.described(service.spec).has(CRASH, key)
+            for key, service in cluster.services().items()
+        )
         or any(r.is_running and not r.is_held for r in view.all_keyed(AppRollout))
         or any(
             service.update_status.state in (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)

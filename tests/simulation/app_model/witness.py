@@ -231,8 +231,8 @@ class Witness:
             case "failed":
                 self.is_after_failure = True
             case "nothing":
-                if command.exit == 0 and self.is_after_failure:  # a rollback has answered it
-                    self.is_after_failure = False
+                if command.exit == 0 and before.is_held and self.is_after_failure:
+                    self.is_after_failure = False  # the rollback is a version of its own
             case _:
                 self.worked.append(None)
                 self.is_after_failure = None
