@@ -4,6 +4,7 @@ import asyncio
 from datetime import timedelta
 from operator import methodcaller
 
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.view import is_stopped
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import LIVE, BranchState
@@ -43,6 +44,23 @@ async def wait_for_rest(cluster: Cluster) -> None:
         if quiet >= _QUIET_SECONDS and not _has_task_under_way(cluster):
             return
     raise Difference("the app does not come to rest")
+
+
+async def align_timers(owner: Owner) -> None:
+    """Let `web` fall asleep, and a crashing dependency exit, so that twins begin alike."""
+    cluster = owner.cluster
+    if owner.shape.sleeps:
+        await owner.idle()
+        await wait_for_rest(cluster)
+    worker = cluster.services().get("worker")
+    if not (owner.shape.depends and worker) or is_stopped(cluster.memory, worker):
+        return
+    if cluster.described(worker.spec).has(CRASH, "worker"):
+        for runs in (True, False):
+            for _ in range(_PATIENCE_SECONDS):
+                if bool(readiness_of(cluster.memory, worker).running) == runs:
+                    break
+                await asyncio.sleep(0.1)
 
 
 def _is_busy(cluster: Cluster) -> bool:

@@ -17,6 +17,7 @@ from contextlib import closing, suppress
 from shoal.model.errors import ClusterError
 from tests.simulation.app_model.cluster import running_cluster
 from tests.simulation.app_model.comparison import (
+    align_timers,
     compare_at_rest,
     compare_exit_status,
     compare_specs,
@@ -39,7 +40,8 @@ _OPTIONAL = ("then", "leaves", "leader", "gap", "prune", "rename", "drop", *EXTR
 class History:
     """`run` raises `Difference` as soon as the product breaks a rule."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_twin: bool = False) -> None:
+        self._is_twin = is_twin
         self.lines: list[str] = []
         self._runner = virtual_runner()
         self._loop = self._runner.get_loop()
@@ -53,7 +55,7 @@ class History:
         pairs = (word.split("=") for word in words)
         given = {name: int(text) if text.isdigit() else text for name, text in pairs}
         if given.pop("twin", 0):
-            self._twin = History()
+            self._twin, self._is_twin = History(is_twin=True), True
         try:
             self._wait(
                 self._create(**given) if command == "create" else self._step(command, **given)
@@ -120,10 +122,7 @@ class History:
         await asyncio.sleep((then or 0) + _INSTANT)
         owner.model.let_time_pass()
         if then is None:
-            if owner.shape.free and command in ("start", "restart"):  # they store no rollout
-                await asyncio.wait([owner.client], timeout=_PATIENCE_SECONDS)
-            await wait_for_rest(owner.cluster)
-            owner.model.come_to_rest()
+            await self._come_to_rest(command)
         if not owner.shape.free:
             compare_specs(owner)
         if then is not None:
@@ -134,6 +133,15 @@ class History:
             compare_at_rest(owner, now)
         if owner.client is not earlier and not leaves and command != "abort":
             compare_exit_status(owner)
+
+    async def _come_to_rest(self, command: str) -> None:
+        owner = self.owner
+        if owner.shape.free and command in ("start", "restart"):  # they store no rollout
+            await asyncio.wait([owner.client], timeout=_PATIENCE_SECONDS)
+        await wait_for_rest(owner.cluster)
+        if self._is_twin:
+            await align_timers(owner)
+        owner.model.come_to_rest()
 
     def _last_output(self) -> list[str]:
         events = (event.get("Verdict", event) for event in self.owner.output)

@@ -219,7 +219,7 @@ class State:
             for v in self.versions
             if v.state == "unfinished" and (v.number == self.number or not v.awaited)
         ]
-        current = self.versions.having(self.specs)
+        current = self.versions.current(self.specs)
         is_known = current and (command not in RELEASING or current in self.worked())
         if is_known and not (unfinished or changes):
             return 0

@@ -88,6 +88,12 @@ class Versions(tuple[Version, ...]):
         good = (v for v in found if v.state in ("deployed", "unfinished"))
         return next(good, found[0] if found else None)
 
+    def current(self, specs: Specs) -> Version | None:
+        """Return the version that runs. One that has failed for its replicas alone does not."""
+        found = [version for version in reversed(self) if version.has(specs)]
+        meant = (v for v in found if v.state != "failed" or v.specs == specs)
+        return next(meant, found[0] if found else None)
+
     def behind(self, specs: Specs) -> frozenset[str]:
         """Rule 7."""
         code = self.code_of(specs)
