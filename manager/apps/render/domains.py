@@ -29,15 +29,16 @@ _OF_OWN = (DOMAIN_FROM_FLAG, DOMAIN_PORT_FROM_FILE)
 def with_domains(view: View, domains: Sequence[AddedDomain], target: Target) -> Target:
     """Apply the added domains. A rollback also keeps those of `--domain`. Idempotent."""
     removed = target.intent.removed if isinstance(target.intent, ChangeDomains) else frozenset()
-    services, notices = {}, list(target.notices)
+    services, reverted, notices = {}, dict(target.reverted), list(target.notices)
     for name, service in target.app.services.items():
         spec = _without_flag_domains(service.spec, removed)
         present = view.service_named(name)
         if target.restores and present is not None:
             spec = _with_present_flag(spec, present.spec)
         added = [domain for domain in domains if domain.service == short_name(spec)]
-        if added or ADDED_DOMAINS in spec.labels:
-            spec = _with_added(replace(service, spec=spec), added)
+        spec = _with_added(replace(service, spec=spec), added)
+        if name in reverted:
+            reverted[name] = _with_added(replace(service, spec=reverted[name]), added)
         if target.restores:
             notices += _differences(service.spec, spec)
         elif present is not None:
@@ -45,7 +46,9 @@ def with_domains(view: View, domains: Sequence[AddedDomain], target: Target) -> 
         services[name] = replace(service, spec=spec)
     app = replace(target.app, services=services)
     untrusted = {**_untrusted(domains, target), **target.untrusted}
-    return replace(target, app=app, notices=tuple(notices), untrusted=untrusted)
+    return replace(
+        target, app=app, reverted=reverted, notices=tuple(notices), untrusted=untrusted
+    )
 
 
 def without_domains(spec: ServiceSpec) -> ServiceSpec:
@@ -113,6 +116,8 @@ def _with_present_flag(spec: ServiceSpec, present: ServiceSpec) -> ServiceSpec:
 
 def _with_added(service: AppService, domains: Sequence[AddedDomain]) -> ServiceSpec:
     spec = service.spec
+    if not (domains or ADDED_DOMAINS in spec.labels):
+        return spec
     own = own_routes(spec.labels)
     added = [
         DomainRoute(domain.host, domain.path, domain.port or _port(service, own, domain))
