@@ -1,7 +1,7 @@
 """Follows services that were just scaled. It writes nothing, so a deploy goes on beside it."""
 
 import asyncio
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
@@ -11,7 +11,12 @@ from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_watch import look_at, new_watch
 from manager.apps.status.app import app_status
 from manager.control.operations import Operations
-from manager.orchestration.orchestrator.readiness import IN_PROGRESS, PAUSED, update_state
+from manager.orchestration.orchestrator.readiness import (
+    IN_PROGRESS,
+    PAUSED,
+    Readiness,
+    update_state,
+)
 from manager.serving import count_tasks
 from manager.view import is_stopped
 from shoal.common.aio.waiting import wait_for_event
@@ -70,7 +75,8 @@ class ScaleWatch:
         self._watches[key] = watch
         counts, state = count_tasks(view, service), update_state(service)
         # Which spec the tasks have is the update's concern.
-        is_enough = state in (*IN_PROGRESS, *PAUSED) and counts.running >= counts.desired
+        steady = counts.running - _about_to_crash(service, tasks, now)
+        is_enough = state in (*IN_PROGRESS, *PAUSED) and steady >= counts.desired
         if is_settled or is_enough:
             word = "Running" if step.action is Action.KEEP else "Scaled"
             word = "Stopped" if is_stopped(view, service) else word
@@ -104,3 +110,9 @@ class ScaleWatch:
             status=app_status(self._memory, app, self._operations.me),
             failures=tuple(self._failures),
         )
+
+
+def _about_to_crash(service: Service, tasks: Readiness, now: datetime) -> int:
+    """Count the tasks of a spec that has crashed, which have not run for the monitor period."""
+    since = now - update_rule(service.spec).monitor
+    return sum(task.status.timestamp > since for task in tasks.running) if tasks.crashed else 0
