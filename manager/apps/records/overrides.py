@@ -15,6 +15,7 @@ from manager.orchestration.orchestrator.spec_journal import spec_of
 from manager.view import View
 from shoal.model.apps.journal import Writer
 from shoal.model.apps.ledger import VersionFacts
+from shoal.model.apps.records import VersionNote
 from shoal.model.apps.scale import is_same_spec
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.spec.service import ServiceSpec
@@ -45,8 +46,10 @@ def with_overrides(view: View, history: History) -> History:
         previous = spec_of(view, service, journal, old[-1]) if written and old else None
         if base := history.holder(previous) or most_similar(history, spec):
             before[name] = base.services[name]
-    if not (awaited or (specs and _has_removals(view, history))):
-        return history
+    if not awaited:
+        if not (specs and (removed := _removed(view, history))):
+            return history
+        before |= removed
     return history.with_version(*_version(view, history, before, specs, awaited))
 
 
@@ -81,12 +84,23 @@ def _was_written(version: AppVersion) -> bool:
     return version.state is VersionState.DEPLOYED or version.source == ENGINE_API
 
 
-def _has_removals(view: View, history: History) -> bool:
-    written = [v for v in history.versions if _was_written(v)]
-    if not written or running_rollout(view, history.app) is not None:
-        return False
-    lasting = written[-1].services.keys() & history.versions[-1].services.keys()
-    return not lasting <= history.live.keys()
+def _removed(view: View, history: History) -> Specs:
+    """Return the last version's services that are gone.
+
+    A failed deploy may never have created its new ones, unless a client's note says otherwise.
+    """
+    if not history.versions or running_rollout(view, history.app) is not None:
+        return {}
+    last, written = history.versions[-1], list(filter(_was_written, history.versions))
+    note = view.keyed(VersionNote, f"{history.app}/{last.number + 1}")
+    existed = written[-1].services if written else {}
+    if note is not None and note.source == ENGINE_API:
+        existed = {**last.services, **existed}
+    return {
+        name: spec
+        for name, spec in existed.items()
+        if name in last.services and name not in history.live
+    }
 
 
 def _base(history: History, spec: ServiceSpec, before: ServiceSpec | None) -> AppVersion | None:
