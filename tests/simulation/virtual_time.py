@@ -21,6 +21,7 @@ T = TypeVar("T")
 BEGIN = EPOCH + timedelta(days=20000)
 
 
+_RESOLUTION = 1e-6
 MOST_TURNS = 30_000
 """After this many loop iterations without time passing, `on_still` must stop the cause."""
 
@@ -38,6 +39,8 @@ class _Selector:
         self._still = 0 if timeout > 0 else self._still + 1
         if timeout > 0:
             self._loop.pass_time(timeout)
+        elif self._still == MOST_TURNS // 2:  # a timer may have fired a rounding error early
+            self._loop.pass_time(_RESOLUTION)
         elif self._still == MOST_TURNS:
             self._loop.on_still()
         elif self._still > 2 * MOST_TURNS:
@@ -67,7 +70,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         self._now = 0.0
         self.on_still: Callable[[], None] = lambda: None
         self._selector = _Selector(self)
-        self._clock_resolution = 1e-6
+        self._clock_resolution = _RESOLUTION
         self.set_task_factory(_make_task)  # type: ignore[arg-type]
 
     @override
