@@ -22,7 +22,6 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.common.random_values import SeededIds
 from shoal.model.api.probes import Probe, ProbeOutcome
-from shoal.model.canary.records import Canary
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.defaults import image_of
 from shoal.model.ingress.api import IngressSpec
@@ -51,7 +50,7 @@ class Cluster(AppCluster):
         self.group = group
         self.api = Client("the manager", lambda: asyncio.sleep(0, connect(api)))
         self.canaries = CanaryCluster(self, group)
-        self.canaries.is_bad = self._candidate_has_errors
+        self.canaries.is_bad = self._has_errors
         self.git = GitServer(manager, self.api, group)
         self.git.build_seconds = 2
         self.has_sleep = False
@@ -134,9 +133,8 @@ class Cluster(AppCluster):
     async def report(self, task: Task, status: TaskStatus, delay: float = 0) -> None:
         await super().report(task, replace(status, addresses=("192.0.2.1",)), delay)
 
-    def _candidate_has_errors(self, _image: str) -> bool:
-        (canary,) = self.memory.all_keyed(Canary)
-        return self.described(self.memory.service(canary.candidate).spec).has(ERRORS, "web")
+    def _has_errors(self, candidate: ServiceSpec) -> bool:
+        return self.described(candidate).has(ERRORS, key_of(candidate).partition("-")[0])
 
 
 async def _probe(service: Service) -> list[Probe]:

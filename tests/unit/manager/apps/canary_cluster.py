@@ -24,6 +24,7 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.probes import ProbeStatuses
 from shoal.model.logs.search import LogEntry, LogPage
 from shoal.model.objects import EngineDescription, NodeReport, Service
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.traffic import Side, Sides, Totals, Traffic, Watched
 from tests.controllers import run_controller
 from tests.unit.manager.api.manager_api import Manager
@@ -46,7 +47,9 @@ class CanaryCluster:
         self.memory = shop.memory
         self.rate = 100
         self.log_seconds = 0
-        self.is_bad: Callable[[str], bool] = lambda image: image.startswith("bad")
+        self.is_bad: Callable[[ServiceSpec], bool] = lambda spec: image_of(spec).startswith(
+            "bad"
+        )
         self.writes: list[Canary] = []
         self._sides: dict[str, Sides] = {}
         self.group = group
@@ -114,7 +117,7 @@ class CanaryCluster:
             for canary in self.memory.all_keyed(Canary):
                 if canary.is_routed and (candidate := self.memory.service(canary.candidate)):
                     new = self.rate * canary.share // 100
-                    failed = new // 2 * self.is_bad(image_of(candidate.spec))
+                    failed = new // 2 * self.is_bad(candidate.spec)
                     self._sides[candidate.id] = self._sides.get(candidate.id, Sides()) + Sides(
                         old=_reads(self.rate - new),
                         new=_reads(new, failed),

@@ -309,7 +309,7 @@ async def test_judge_ends_a_whole_hold_when_one_service_turns_bad(cluster: Canar
     await cluster.shop.deploy(project(web=web("old"), api=web("old", "api.test")))
     await cluster.shop.deploy(project(web=web("late"), api=web("new", "api.test")), canary=HOLD)
     await asyncio.sleep(60)
-    cluster.is_bad = lambda image: image.startswith("late")
+    cluster.is_bad = lambda spec: image_of(spec).startswith("late")
     await cluster.until(lambda: not cluster.memory.keyed(AppRollout, APP).is_running)
     assert cluster.canary().phase is CanaryPhase.ROLLED_BACK
     assert [cluster.shop.images()[name] for name in cluster.names()] == ["old", "old"]
