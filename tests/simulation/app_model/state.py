@@ -361,7 +361,9 @@ class State:
         elif step.is_kept and not is_same(step.spec, self.specs[service]):
             self._fail_step(service)  # an automatic rollback has changed it since
         else:
-            is_ahead = self._is_holding() and step.spec.task != self.specs[service].task
+            is_resumed = not step.is_kept and self.health[service] == "broken"
+            is_update = is_resumed or step.spec.task != self.specs[service].task
+            is_ahead = self._is_holding() and is_update
             self.steps[service] = step._replace(phase="written", is_ahead=is_ahead)
             if not step.is_kept and self._changes(service, step.spec):
                 if self.batch:
