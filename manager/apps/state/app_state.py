@@ -106,7 +106,7 @@ def _of_removed_services(
     sources: SourceHistory, reader: ValueReader, settings: SettingsState
 ) -> dict[str, Running]:
     """Return what removed services last ran in place of failed values, for their rollback."""
-    history, keys = sources.history, settings.failed - settings.kept().keys()
+    history, keys = sources.history, settings.failed - settings.earlier_values().keys()
     specs = {
         name: spec
         for version in history.worked()
