@@ -14,7 +14,7 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.records.versions import running_rollout
 from manager.apps.specs.service_specs import named
-from manager.apps.state.settings import Running, SettingsState, ValueReader
+from manager.apps.state.settings import Running, SettingsState, ValueReader, or_running_secrets
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
@@ -80,7 +80,10 @@ def read_state(
         domains=added_domains(view, app),
         failed=failed_settings(history, stored),
         running={name: reader.of(specs[name], one.source) for name, one in release.items()},
-        accepted={s.name: reader.of(s, sources.of(s)) for s in map(history.accepted, specs)},
+        accepted={
+            spec.name: or_running_secrets(reader.of(spec, sources.of(spec)), specs[spec.name])
+            for spec in map(history.accepted, specs)
+        },
     )
     if settings.failed:
         removed = _of_removed_services(sources, reader, settings)

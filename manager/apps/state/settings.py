@@ -106,23 +106,24 @@ class SettingsState(Struct, frozen=True, kw_only=True):
     def without_failed(self) -> "SettingsState":
         """Take failed values out of the specs that have not worked with them."""
         running = {
-            name: dict(values)
-            | {
-                key: kept
-                for key, kept in self.accepted.get(name, {}).items()
-                if key in self.failed and not _lacks_file(kept, values.get(key))
+            name: {
+                **values,
+                **{k: v for k, v in self.accepted.get(name, {}).items() if k in self.failed},
             }
             for name, values in self.running.items()
         }
         return replace(self, running=running)
 
 
-def _lacks_file(accepted: Kept | None, running: Kept | None) -> bool:
-    """Whether only the running spec has a secret that the Compose files need."""
-    if accepted is None or running is None or running.entry.services:
-        return False
-    files = {one.file for one in running.mounted if one.secret_id == running.entry.value}
-    return accepted.entry.is_removed and not files <= {one.file for one in accepted.mounted}
+def or_running_secrets(accepted: Running, spec: ServiceSpec) -> Running:
+    """Let a service keep its present secrets in the files that its accepted spec lacks."""
+    present = container_of(spec).secrets
+    return {
+        key: replace(kept, mounted=kept.mounted + present)
+        if kept and key.kind == SECRET
+        else kept
+        for key, kept in accepted.items()
+    }
 
 
 class ValueReader:
