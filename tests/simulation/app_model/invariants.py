@@ -54,6 +54,8 @@ def what_failed_returns_only_on_request(seen: Witness, write: Write) -> Broken:
         allowed |= {after.DB} - seen.rest.failed_settings  # it gets what the others run
     if service == CRON and any(command.name == "rollback" for command in seen.open):
         allowed |= seen.had[service]  # it fails no release that has left it unchanged
+    if service not in seen.proven and seen.is_failing(write) and after.task in seen.replaced:
+        allowed |= write.brought  # it has nothing better than a spec that has not failed itself
     if unasked := (write.brought & seen.failed) - allowed:
         yield f"{unasked} has failed"
 

@@ -111,6 +111,7 @@ class Witness:
         had: by service, its earlier images and values; `proven` has those that worked.
         exited: the services that are no jobs, but whose tasks exit with 0.
         untried: the images and values that a service had while it needed no task.
+        replaced: the `Spec.task` of specs that were replaced before a task of theirs crashed.
         proven_before: what had worked, or was untried, when the last command began.
         failed: the images that have crashed, and the values that failed and were not set again.
         edited: the images and values of manual edits that nothing has replaced.
@@ -133,6 +134,8 @@ class Witness:
         self.proven_before: dict[str, set[str]] = {}
         self.exited: set[str] = set()
         self.untried: set[str] = set()
+        self.replaced: set[tuple[str, ...]] = set()
+        self._crashed: set[tuple[str, ...]] = set()
         self.failed: set[str] = set()
         self.edited: set[str] = set()
         self.ever_edited: set[str] = set()
@@ -276,6 +279,8 @@ class Witness:
             write = Write(key, *specs)
             self.writes.append(write)
             self.on_write(write)
+            if write.before and (key, *write.before.task) not in self._crashed:
+                self.replaced.add(write.before.task)
             if after is None or after.job_status is not None:
                 self.exited.discard(key)
             self.had.setdefault(key, set()).update(write.brought)
@@ -290,6 +295,7 @@ class Witness:
         service = key.partition("-")[0]
         if task.status.state is TaskState.FAILED:
             image, *values = self._cluster.described(task.service_spec).task
+            self._crashed.add((service, image, *values))
             if image.startswith(CRASH):
                 self.failed.add(image)
             elif image in self.proven.get(service, ()):
