@@ -1,5 +1,7 @@
 """The one reader and the one writer of an app's history. Pure."""
 
+from itertools import chain
+
 from msgspec.structs import replace
 
 from manager.apps.records.adoption import adopted_history
@@ -63,9 +65,12 @@ def history_changes(view: View, history: History) -> tuple[Change, ...]:
 
 
 def _trimmed(view: View, history: History) -> History:
+    """Also keep the versions with the specs that `docker service rollback` would restore."""
     rollout = running_rollout(view, history.app)
     goes_on = history.versions[-1].source == ENGINE_API
-    return history.trimmed([rollout.app_version] if rollout and goes_on else [])
+    holders = (history.holder(one.previous_spec) for one in view.services_of_app(history.app))
+    needed = (version.number for version in holders if version is not None)
+    return history.trimmed(chain(needed, [rollout.app_version] if rollout and goes_on else []))
 
 
 def _check_size(version: AppVersion) -> None:
