@@ -27,12 +27,14 @@ class Kept(Struct, frozen=True):
         entry: an earlier value. It is removed if the service has none from the settings, and
             its `value` is then the project's own, if `has_own`.
         mounted: the service's secrets, one of which a stored secret has yet to replace.
+        running: its present secrets, if `mounted` are those of an earlier spec.
         has_author: false if no record says who chose the value, as after an upgrade.
     """
 
     entry: Entry
     has_own: bool = False
     mounted: tuple[SecretReference, ...] = ()
+    running: tuple[SecretReference, ...] = ()
     has_author: bool = True
 
     @property
@@ -119,9 +121,7 @@ def or_running_secrets(accepted: Running, spec: ServiceSpec) -> Running:
     """Let a service keep its present secrets in the files that its accepted spec lacks."""
     present = container_of(spec).secrets
     return {
-        key: replace(kept, mounted=kept.mounted + present)
-        if kept and key.kind == SECRET
-        else kept
+        key: replace(kept, running=present) if kept and key.kind == SECRET else kept
         for key, kept in accepted.items()
     }
 
