@@ -300,8 +300,10 @@ class Witness:
                 self.failed.add(image)
             elif image in self.proven.get(service, ()):
                 self._crashed_values.update(v for v in values if v.startswith(CRASH))
-        elif task.status.state is TaskState.COMPLETE and task.job_iteration is None:
-            self.exited.add(service)
+        elif task.status.state is TaskState.COMPLETE:
+            if task.job_iteration is None:
+                self.exited.add(service)
+            self._prove(service, task)
         elif task.status.state is TaskState.RUNNING:
             asyncio.get_running_loop().call_later(_PROOF_SECONDS, self._prove, service, task)
 
@@ -310,11 +312,7 @@ class Witness:
             self._cluster.described(task.service_spec),
             self._cluster.memory.task(task.id),
         )
-        is_job = found is not None and found.job_iteration is not None
-        is_up = found and found.status.state in (
-            TaskState.RUNNING,
-            *[TaskState.COMPLETE] * is_job,
-        )
+        is_up = found and found.status.state in (TaskState.RUNNING, TaskState.COMPLETE)
         if is_up and not spec.has(SILENT, service):
             self.proven.setdefault(service, set()).update(spec.task)
 
