@@ -87,20 +87,17 @@ def _was_written(version: AppVersion) -> bool:
 def _removed(view: View, history: History) -> Specs:
     """Return the last version's services that are gone.
 
-    A failed deploy may never have created its new ones, unless a client's note says otherwise.
+    A failed deploy may never have created its new ones. They count only if nothing else
+    explains a client's note.
     """
     if not history.versions or running_rollout(view, history.app) is not None:
         return {}
     last, written = history.versions[-1], list(filter(_was_written, history.versions))
     note = view.keyed(VersionNote, f"{history.app}/{last.number + 1}")
     existed = written[-1].services if written else {}
-    if note is not None and note.source == ENGINE_API:
-        existed = {**last.services, **existed}
-    return {
-        name: spec
-        for name, spec in existed.items()
-        if name in last.services and name not in history.live
-    }
+    gone = {name: spec for name, spec in last.services.items() if name not in history.live}
+    removed = {name: existed[name] for name in gone if name in existed}
+    return removed or (gone if note is not None and note.source == ENGINE_API else {})
 
 
 def _base(history: History, spec: ServiceSpec, before: ServiceSpec | None) -> AppVersion | None:

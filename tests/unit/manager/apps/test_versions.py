@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from manager.apps.commands.version_recorder import VersionRecorder
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
 from manager.control.services import ServiceUpdate
@@ -168,3 +169,13 @@ async def test_requested_service_rollback_leaves_no_failure_message(shop: AppClu
     await shop.manager.operations.services.update(web.id, request)
     await asyncio.sleep(60)
     assert not app_status(shop.memory, APP, shop.manager.operations.me).services[0].message
+
+
+@simulated
+async def test_removal_names_no_service_that_was_never_created(shop: AppCluster) -> None:
+    await shop.deploy(project(web="one", old="one"))
+    await shop.deploy(project(web="modern", old="one", new=after("one", "web")))
+    assert shop.images().keys() == {"web", "old"}
+    await VersionRecorder(shop.manager.operations, shop.manager.clock).remove("shop_old")
+    assert history(shop.memory, APP)[-1].changes == ("old: removed",)
+    assert shop.versions()[3] == "deployed"
