@@ -2,13 +2,16 @@
 
 from collections.abc import Iterator
 
+from msgspec.structs import replace
+
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import VARIABLE, SettingKey, present
+from manager.apps.records.settings import VARIABLE, Entry, SettingKey, present
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.target import Prepared
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
+from shoal.model.spec.service import ServiceSpec
 
 
 def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:
@@ -36,7 +39,7 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
                 f" it with `shoal env ls --reveal {name}`, and set it again as an admin"
             )
     used = {reference.secret_name for reference in container_of(spec).secrets}
-    for key, entry in present(settings.secrets).items():
+    for key, entry in (present(settings.secrets) | _unavoidable(refresher, spec)).items():
         if not entry.by_admin and secret_name(app_of(spec.labels), key) in used:
             return (
                 f"the secret {key}, which no admin has stored. Set it again as an admin, with"
@@ -48,6 +51,24 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
             " add --no-deploy, and deploy it as an admin"
         )
     return ""
+
+
+def _unavoidable(refresher: Refresher, spec: ServiceSpec) -> dict[str, Entry]:
+    """Return the stored secrets that a service should not get, but has no own value for.
+
+    It then has the stored value, or its running one, whose author is not known.
+    """
+    ids, found = secret_ids(spec), {}
+    for key, kept in refresher.settings.kept(spec.name).items():
+        stored = refresher.settings.stored.entries[key]
+        identity = ids.get(secret_name(app_of(spec.labels), key.name))
+        if key.kind == VARIABLE or not kept.entry.is_removed or stored.is_removed:
+            continue
+        if identity in ("", stored.value):
+            found[key.name] = stored
+        elif identity in {one.secret_id for one in set(kept.running) - set(kept.mounted)}:
+            found[key.name] = replace(stored, by_admin=False)
+    return found
 
 
 def unattributed_setting(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:

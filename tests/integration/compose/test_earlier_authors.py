@@ -94,3 +94,14 @@ async def test_admin_s_deploy_does_not_vouch_for_the_value_that_it_keeps(app):
 
     with pytest.raises(PermissionDenied, match="earlier value of the variable KEY"):
         await app.deploy(PRIVILEGED)
+
+
+@with_roles
+async def test_deployer_s_failed_secret_does_not_reach_a_privileged_service(app):
+    await app.deploy(PLAIN)
+    fail_web_with(app, "bad")
+    with acting_as(DEPLOYER):
+        assert not (await app.set_secret("web", key=b"bad")).succeeded
+
+    with pytest.raises(PermissionDenied, match="secret key, which no admin has stored"):
+        await app.deploy(PRIVILEGED.replace("cap_add", "secrets: [key], cap_add"))
