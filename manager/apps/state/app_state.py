@@ -9,7 +9,7 @@ from manager.apps.compose.app_spec import AppService, in_order
 from manager.apps.files.uses import UseFinder
 from manager.apps.records.history import History, Specs
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import added_domains, read_settings
+from manager.apps.records.settings import VARIABLE, added_domains, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.records.versions import running_rollout
@@ -87,7 +87,8 @@ def read_state(
     )
     if settings.failed:
         removed = _of_removed_services(sources, reader, settings)
-        settings = replace(settings, accepted={**removed, **settings.accepted})
+        former = _former_values(sources, reader, settings)
+        settings = replace(settings, accepted={**removed, **settings.accepted}, former=former)
     rollout = running_rollout(view, app)
     steps = rollout.services.items() if rollout is not None else ()
     return AppState(
@@ -109,7 +110,7 @@ def _of_removed_services(
     sources: SourceHistory, reader: ValueReader, settings: SettingsState
 ) -> dict[str, Running]:
     """Return what removed services last ran in place of failed values, for their rollback."""
-    history, keys = sources.history, settings.failed - settings.earlier_values().keys()
+    history, keys = sources.history, settings.failed - settings.kept().keys()
     specs = {
         name: spec
         for version in history.worked()
@@ -119,4 +120,19 @@ def _of_removed_services(
     return {
         name: {k: kept for k, kept in reader.of(spec, sources.of(spec)).items() if k in keys}
         for name, spec in specs.items()
+    }
+
+
+def _former_values(
+    sources: SourceHistory, reader: ValueReader, settings: SettingsState
+) -> Running:
+    unused = {
+        k for k in settings.failed.difference(*settings.running.values()) if k.kind == VARIABLE
+    }
+    return {
+        key: kept
+        for version in (sources.history.worked() if unused else ())
+        for spec in version.services.values()
+        for key, kept in reader.of(spec, sources.of(spec)).items()
+        if key in unused and kept is not None
     }

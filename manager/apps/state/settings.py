@@ -54,6 +54,7 @@ class SettingsState(Struct, frozen=True, kw_only=True):
         withheld: by service, the variables for which it gets stand-ins.
         running: by service, the values of its spec.
         accepted: the same, but without values that are on trial or have failed there.
+        former: for failed variables that no service uses, the last values that worked.
     """
 
     stored: Settings = Settings()
@@ -62,30 +63,19 @@ class SettingsState(Struct, frozen=True, kw_only=True):
     withheld: Mapping[str, frozenset[str]] = field(default_factory=dict)
     running: Mapping[str, Running] = field(default_factory=dict)
     accepted: Mapping[str, Running] = field(default_factory=dict)
+    former: Running = field(default_factory=dict)
 
     def kept(self, service: str = "") -> dict[SettingKey, Kept]:
-        """Return what a service keeps. In a setting that is new to it, it follows others.
-
-        If no service has a variable that has failed, it gets none either.
-        """
+        """Return what a service keeps. In a setting that is new to it, it follows others."""
         entries = self.stored.entries
-        unset = {
-            key: Kept(replace(entries[key], value="", is_removed=True))
-            for key in self.failed.difference(*self.running.values())
-            if key.kind == VARIABLE and not entries[key].is_removed
-        }
-        merged = {**unset, **self.earlier_values(), **self.running.get(service, {})}
-        return {key: kept for key, kept in merged.items() if kept is not None}
-
-    def earlier_values(self) -> dict[SettingKey, Kept]:
-        """Return what any service has in place of each stored setting."""
-        entries = self.stored.entries
-        return {
+        of_others = {
             key: replace(kept, entry=replace(kept.entry, services=entries[key].services))
-            for values in self.running.values()
+            for values in (self.former, *self.running.values())
             for key, kept in values.items()
             if kept is not None
         }
+        merged = {**of_others, **self.running.get(service, {})}
+        return {key: kept for key, kept in merged.items() if kept is not None}
 
     def of_service(self, service: str = "") -> Settings:
         """Return the settings as the service gets them."""

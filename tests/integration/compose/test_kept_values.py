@@ -195,3 +195,16 @@ async def test_deploy_says_that_a_service_without_another_value_gets_a_failed_se
     await app.deploy(with_secret)
     assert app.secrets("web") == {"key": b"bad"}
     assert "secret key has failed, but web has no other value and gets it" in app.notices
+
+
+@with_app
+async def test_failed_variable_that_no_service_uses_gives_way_to_the_last_that_worked(app):
+    with_variable = 'services: {web: {image: "web:1", environment: {KEY: "${KEY:?}"}}}'
+    await app.set(KEY="good")
+    await app.deploy(with_variable)
+    fail_web_with(app, "bad")
+    assert not (await app.set(KEY="bad")).succeeded
+    for comes_back in (app.rollback, lambda: app.deploy(with_variable)):
+        await app.deploy('services: {web: {image: "web:2"}}')
+        assert (await comes_back()).succeeded
+        assert app.env("web") == {"KEY": "good"}
