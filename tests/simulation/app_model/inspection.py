@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 
+from manager.orchestration.orchestrator.readiness import PAUSED, update_state
 from manager.replicas import is_asleep
 from manager.view import is_stopped
 from shoal.model.api.git_sources import BranchState
@@ -61,7 +62,9 @@ class Inspector:
         """
         now, last = self._seen.rest, self._seen.previous
         notices = (event.get("Notice", "") for event in (last.output if last else ()))
-        paused = {key for key, spec in now.specs.items() if spec.has(CRASH, key)}
+        paused = {
+            key for key, one in self._cluster.services().items() if update_state(one) in PAUSED
+        }
         return {
             "exit status": last and last.exit,
             "undone edits": [text.partition(" by ")[0] for text in notices if "undoes" in text],

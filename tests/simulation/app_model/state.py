@@ -399,6 +399,7 @@ class State:
     def _is_unpromoted(self, service: str) -> bool:
         step = self.steps.get(service)
         is_ahead = step is not None and step.is_ahead and step.spec == self.specs[service]
+        is_ahead &= self.writer[service] == self.number
         return is_ahead and (self._is_holding() or step.phase == "undoing")
 
     def _fail_update(self, service: str) -> None:
