@@ -459,11 +459,13 @@ class State:
     def _undo_dependency(self) -> None:
         """Roll back what a failed hold has changed in production.
 
-        It stays if `web` needs it, because a client has given that its new spec.
+        It stays if `web` needs it, because a client has given that its new spec. It also stays
+        if it is the last spec that worked.
         """
         step = self.steps["worker"]
         is_needed = self.steps["web"].spec.task == self.specs["web"].task
-        if is_same(step.spec, self.specs["worker"]) and not is_needed:
+        stays = is_needed or self._works("worker", step.spec)
+        if is_same(step.spec, self.specs["worker"]) and not stays:
             self._restore("worker")
         self.steps["worker"] = Step(step.spec, is_kept=False, phase="failed")
 
