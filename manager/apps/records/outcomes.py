@@ -79,10 +79,14 @@ def with_verdict(
             state = VersionState.FAILED  # nothing has changed, and the broken one was left out
         is_restored = has_failed and _has_restored(history, rollout, version)
         awaits_nodes = has_failed and _lacks_only_nodes(view, rollout)
-        history = history.with_version(
-            replace(version, state=state, updated_at=now),
-            replace(history.facts(version), is_restored=is_restored, awaits_nodes=awaits_nodes),
+        facts = replace(
+            history.facts(version), is_restored=is_restored, awaits_nodes=awaits_nodes
         )
+        if is_restored and (restored := history.numbered(version.restores)) is not None:
+            # What had not worked in that version has not worked now either.
+            unproven = {*facts.unproven, *history.facts(restored).unproven}
+            facts = replace(facts, unproven=tuple(sorted(unproven)))
+        history = history.with_version(replace(version, state=state, updated_at=now), facts)
         if rollout.is_of_settings:
             return history
         # It was the cluster's fault, or a client's version hides the failure.
