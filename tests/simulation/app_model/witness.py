@@ -177,6 +177,8 @@ class Witness:
             return self.worked[-1]
         if self.is_after_failure is None or not self.rest.is_well:
             return None
+        if (cron := self.rest.specs.get(CRON)) and self.rest.failed_settings & set(cron.task):
+            return None  # it takes the failed value back, unless a run has completed with it
         return next((old for old in reversed(self.worked) if old != self.rest.release), None)
 
     def is_failing(self, write: Write) -> bool:
