@@ -114,5 +114,5 @@ class ScaleWatch:
 
 def _about_to_crash(service: Service, tasks: Readiness, now: datetime) -> int:
     """Count the tasks of a spec that has crashed, which have not run for the monitor period."""
-    since = now - update_rule(service.spec).monitor
-    return sum(task.status.timestamp > since for task in tasks.running) if tasks.crashed else 0
+    ages = (abs(now - task.status.timestamp) for task in tasks.running)  # by the nodes' clocks
+    return sum(age < update_rule(service.spec).monitor for age in ages) if tasks.crashed else 0
