@@ -127,7 +127,11 @@ class VersionRecorder:
             (await self._batch_for(app, spec.name, is_of_stack)).written.add(spec.name)
 
         def storing(view: Tables, before: Service | None, after: Service) -> Sequence[Change]:
-            changes = client_update(view, before, after) if before else (Create(after),)
+            changes = (
+                client_update(view, before, after, is_from_file=is_of_stack)
+                if before
+                else (Create(after),)
+            )
             now, owner = self._clock.now(), app_of(after.spec.labels)
             if not owner:
                 return changes

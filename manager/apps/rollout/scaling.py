@@ -19,13 +19,19 @@ from shoal.model.objects import Service
 from shoal.model.rollouts import OVERRIDDEN, UNWRITTEN
 
 
-def overriding(view: View, before: Service, after: Service) -> Iterator[Change]:
-    """Yield the change that keeps a waiting update from reverting a client's write."""
+def overriding(
+    view: View, before: Service, after: Service, *, is_from_file: bool = False
+) -> Iterator[Change]:
+    """Yield the change that keeps a waiting update from reverting a client's write.
+
+    A stack file asks for its spec even if the service has that already.
+    """
     name, rollout = before.spec.name, running_rollout(view, app_of(before.spec.labels))
     if rollout is None or (step := rollout.services.get(name)) is None:
         return
     is_waiting = step.action == "update" and step.now.phase in UNWRITTEN
-    if is_waiting and not step.is_overridden and not is_same_spec(before.spec, after.spec):
+    is_request = is_from_file or not is_same_spec(before.spec, after.spec)
+    if is_waiting and is_request and not step.is_overridden:
         step = replace(step, spec_version=OVERRIDDEN)
         yield Update(replace(rollout, services={**rollout.services, name: step}))
 
@@ -74,14 +80,17 @@ def scaled_rollout(view: View, before: Service, scaled: Service) -> Iterator[Cha
         yield Update(replace(canary, spec_version=canary.spec_version + writes))
 
 
-def client_update(view: View, before: Service, after: Service) -> tuple[Change, ...]:
+def client_update(
+    view: View, before: Service, after: Service, *, is_from_file: bool
+) -> tuple[Change, ...]:
     """Return the changes of an Engine API update. Scaling leaves the app's rollout alone."""
     old, new = before.spec, after.spec
     is_scale = old.mode != new.mode or (MANUAL_LABEL in old.labels) != (
         MANUAL_LABEL in new.labels
     )
-    if not (is_scale and running_rollout(view, app_of(old.labels)) and is_same_spec(old, new)):
-        return Update(after), *overriding(view, before, after)
+    is_scale &= not is_from_file and is_same_spec(old, new)
+    if not (is_scale and running_rollout(view, app_of(old.labels))):
+        return Update(after), *overriding(view, before, after, is_from_file=is_from_file)
     if not _restarts(before, after):
         after = still_updating(view, before, replace(after, spec=with_scale_of(old, new)))
     return Update(after), *scaled_rollout(view, before, after)
