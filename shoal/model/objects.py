@@ -412,6 +412,11 @@ class Task(Object, frozen=True, kw_only=True, gc=False):
         return (NetworkAttachmentConfig(target=target, aliases=aliases),)
 
     @property
+    def reported_at(self) -> datetime:
+        """When it reached its state, even if its node's clock is behind. It may be ahead."""
+        return max(self.status.timestamp, self.created_at)
+
+    @property
     def ended(self) -> bool:
         return is_terminal(self.status.state)
 

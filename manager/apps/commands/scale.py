@@ -114,5 +114,5 @@ class ScaleWatch:
 
 def _about_to_crash(service: Service, tasks: Readiness, now: datetime) -> int:
     """Count the tasks of a spec that has crashed, which have not run for the monitor period."""
-    ages = (abs(now - task.status.timestamp) for task in tasks.running)  # by the nodes' clocks
+    ages = (abs(now - task.reported_at) for task in tasks.running)  # a clock may be ahead
     return sum(age < update_rule(service.spec).monitor for age in ages) if tasks.crashed else 0

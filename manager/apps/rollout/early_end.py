@@ -41,10 +41,7 @@ def earliest_end(view: View, service: Service) -> datetime | None:
         return None
     # The leader's times bound those of the nodes, whose clocks may be behind.
     tried_since = max(canary.started_at, *(task.status.timestamp for task in tried.running))
-    own_since = max(
-        settled.get(task.id) or max(task.status.timestamp, task.created_at)
-        for task in own.running
-    )
+    own_since = max(settled.get(task.id) or task.reported_at for task in own.running)
     return max(tried_since + DEFAULT_MONITOR, own_since + OWN_RUN)
 
 

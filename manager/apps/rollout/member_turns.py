@@ -83,7 +83,7 @@ class MemberTurns:
             for task in view.tasks_of_service(service.id):
                 if (since := presences.since.get(task.id)) is not None:
                     alarm.reached(since + joining_time(service.spec))
-                    if since < max(task.status.timestamp, task.created_at):
+                    if since < task.reported_at:
                         ahead[task.id] = since
         self.timers = replace(self.timers, running_since=ahead)
         return states

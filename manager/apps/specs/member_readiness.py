@@ -49,8 +49,7 @@ class Presences:
         for task in view.tasks_of_service(service.id):
             if not gets_requests(view, task):
                 continue
-            reported = max(task.status.timestamp, task.created_at)
-            since = self.since.setdefault(task.id, min(reported, now))
+            since = self.since.setdefault(task.id, min(task.reported_at, now))
             if now >= since + joining_time(service.spec):
                 return Presence.UP
             earlier = view.task(task.replaces) if task.replaces is not None else None

@@ -118,7 +118,7 @@ def look_at(
         )
     blocked = tasks.blocked
     copies = _busy_copies(view, blocked) if blocked else []
-    is_ahead = any(_reported(task) > now for task in tasks.running)
+    is_ahead = any(task.reported_at > now for task in tasks.running)
     ready_at = watch.ready_at or (now if is_ahead else None)
     watch = replace(
         watch,
@@ -195,13 +195,8 @@ def _is_settled(
         monitor = timedelta()
     elif one_shots.is_likely(view, service, alarm.now):
         monitor = max(monitor, min(SETUP_WAIT, timeout or rule.deadline))
-    starts = (min(_reported(task), watch.ready_at or alarm.now) for task in tasks.running)
+    starts = (min(task.reported_at, watch.ready_at or alarm.now) for task in tasks.running)
     return not tasks.running or alarm.reached(max(starts) + monitor)
-
-
-def _reported(task: Task) -> datetime:
-    """Return when a task reached its state. Its node's clock may be ahead or behind."""
-    return max(task.status.timestamp, task.created_at)
 
 
 def _with_progress(
@@ -219,7 +214,7 @@ def _with_progress(
     if not ((moved or suspect != watch.suspect) and alarm.reached(last + interval)):
         return watch
     if moved and watch.progress_at is not None:
-        reported = max(watch.progress_at, now - interval, *map(_reported, moved))
+        reported = max(watch.progress_at, now - interval, *(task.reported_at for task in moved))
         watch = replace(watch, progress_at=min(reported, now))
     kept = 4 * max(tasks.desired, len(states))  # each figure of a pull is a state
     seen = (*(state for state in watch.seen if state not in states), *states)[-kept:]

@@ -63,7 +63,7 @@ def _proven_at(service: Service, tasks: Readiness, now: datetime) -> datetime | 
     rule, state = update_rule(service.spec), update_state(service)
     if state is UpdateState.COMPLETED and rule.failure_action is not FailureAction.CONTINUE:
         return now
-    ends = [max(t.status.timestamp, t.created_at) + rule.monitor for t in tasks.running]
+    ends = [task.reported_at + rule.monitor for task in tasks.running]
     if ends and state not in IN_PROGRESS:
         return min(ends)
     return max(ends, default=now) if tasks.is_ready else None
