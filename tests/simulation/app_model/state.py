@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 from copy import copy
+from itertools import takewhile
 from typing import NamedTuple, Self
 
 from tests.simulation.app_model.specs import CRASH, ERRORS, SERVICES, SILENT, Shape, Spec
@@ -404,11 +405,12 @@ class State:
 
     def _fail_update(self, service: str) -> None:
         """Rule 4."""
+        own, on_trial = {service: self.specs[service]}, self.on_trial[service]
+        writers = filter(None, map(self.versions.numbered, reversed(on_trial)))
+        same = {version.number for version in takewhile(lambda v: v.has(own), writers)}
         for version in self.versions:
-            is_first_try = service in version.untried and version.has(
-                {service: self.specs[service]}
-            )
-            if is_first_try or version.number == self.writer[service]:
+            is_first_try = service in version.untried and version.has(own)
+            if is_first_try or version.number in (*same, self.writer[service]):
                 self.versions = self.versions.changed(
                     version.number, crashed=version.crashed | {service}
                 )
