@@ -136,7 +136,7 @@ class History:
 
     async def _come_to_rest(self, command: str) -> None:
         owner = self.owner
-        if owner.shape.free and command in ("start", "restart"):  # they store no rollout
+        if owner.shape.free and command in ("start", "restart", "scale"):  # without a rollout
             await asyncio.wait([owner.client], timeout=_PATIENCE_SECONDS)
         await wait_for_rest(owner.cluster)
         if self._is_twin:
