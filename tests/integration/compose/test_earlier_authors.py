@@ -105,3 +105,20 @@ async def test_deployer_s_failed_secret_does_not_reach_a_privileged_service(app)
 
     with pytest.raises(PermissionDenied, match="secret key, which no admin has stored"):
         await app.deploy(PRIVILEGED.replace("cap_add", "secrets: [key], cap_add"))
+
+
+@with_roles
+async def test_privileged_service_gets_no_secret_that_another_service_has_in_that_file(app):
+    web = (
+        "secrets: {chosen: {file: chosen.txt}}\nservices:\n"
+        "  web: {image: 'web:1', secrets: [{source: chosen, target: key}]}\n"
+    )
+    await app.deploy(web, {"chosen.txt": "of web"})
+    fail_web_with(app, "bad")
+    assert not (await app.set_secret("web", key=b"bad")).succeeded
+
+    admin = "  admin: {image: 'admin:1', cap_add: [NET_ADMIN], secrets: [key]}\n"
+    await app.deploy(web + admin, {"chosen.txt": "of web"})
+    assert app.secrets("web") == {"key": b"of web"}
+    assert app.secrets("admin") == {"key": b"bad"}
+    assert "admin has no other value and gets it" in app.notices
