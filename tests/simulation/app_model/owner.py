@@ -397,7 +397,11 @@ class Owner:
 
         self.client = self.cluster.group.create_task(follow())
         if await status >= 500:
-            raise Difference(f"status {status.result()}")
+            await self.client
+            if not output[-1]["message"].endswith("update out of sequence"):
+                raise Difference(f"status {status.result()}")
+            self.command.is_refused = True  # as in Swarm: the service changed since its reading
+            return
         self.command.is_refused = status.result() >= 400
         self.model.apply(predict)
         self.model.observe("the refusal", status.result() >= 400, lambda app: app.is_refused)
