@@ -287,12 +287,7 @@ class Refresher:
             if (earlier := kept.get(one.secret_name)) is not None:
                 if not earlier.entry.is_removed:
                     return replace(one, secret_id=earlier.entry.value)
-                is_own = earlier in self.settings.running.get(spec.name, {}).values()
-                others = (
-                    other
-                    for other in (*earlier.mounted, *earlier.running)
-                    if is_own or other.secret_name == one.secret_name
-                )
+                others = (*earlier.mounted, *earlier.running)
                 return next((other for other in others if other.file == one.file), one)
             if one.secret_id and one.secret_name in names & self._secrets.keys():
                 return replace(one, secret_id=self._secrets[one.secret_name].id)

@@ -1,6 +1,6 @@
 """One value for what an app's owner wants. Reading it parses files, so use a thread."""
 
-from collections.abc import Container, Mapping
+from collections.abc import Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -9,7 +9,7 @@ from manager.apps.compose.app_spec import AppService, in_order
 from manager.apps.files.uses import UseFinder
 from manager.apps.records.history import History, Specs
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import VARIABLE, SettingKey, added_domains, read_settings
+from manager.apps.records.settings import VARIABLE, added_domains, read_settings
 from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.records.versions import running_rollout
@@ -19,7 +19,6 @@ from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_sta
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
 from shoal.model.apps.compose_files import WrittenProject
-from shoal.model.ids import SecretID
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -86,8 +85,10 @@ def read_state(
             for spec in map(history.accepted, specs)
         },
     )
-    if lacking := settings.failed - settings.without_failed().kept().keys():
-        settings = replace(settings, former=_last_working(view, sources, reader, lacking))
+    if settings.failed:
+        removed = _of_removed_services(sources, reader, settings)
+        former = _former_values(sources, reader, settings)
+        settings = replace(settings, accepted={**removed, **settings.accepted}, former=former)
     rollout = running_rollout(view, app)
     steps = rollout.services.items() if rollout is not None else ()
     return AppState(
@@ -105,15 +106,33 @@ def read_state(
     )
 
 
-def _last_working(
-    view: View, sources: SourceHistory, reader: ValueReader, keys: Container[SettingKey]
+def _of_removed_services(
+    sources: SourceHistory, reader: ValueReader, settings: SettingsState
+) -> dict[str, Running]:
+    """Return what removed services last ran in place of failed values, for their rollback."""
+    history, keys = sources.history, settings.failed - settings.kept().keys()
+    specs = {
+        name: spec
+        for version in history.worked()
+        for name, spec in version.services.items()
+        if name not in history.live
+    }
+    return {
+        name: {k: kept for k, kept in reader.of(spec, sources.of(spec)).items() if k in keys}
+        for name, spec in specs.items()
+    }
+
+
+def _former_values(
+    sources: SourceHistory, reader: ValueReader, settings: SettingsState
 ) -> Running:
-    """Return the last other values of these settings with which any service has worked."""
+    unused = {
+        k for k in settings.failed.difference(*settings.running.values()) if k.kind == VARIABLE
+    }
     return {
         key: kept
-        for version in sources.history.worked()
+        for version in (sources.history.worked() if unused else ())
         for spec in version.services.values()
         for key, kept in reader.of(spec, sources.of(spec)).items()
-        if key in keys and kept is not None
-        if key.kind == VARIABLE or kept.value is None or view.secret(SecretID(kept.value))
+        if key in unused and kept is not None
     }

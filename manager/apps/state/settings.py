@@ -54,7 +54,7 @@ class SettingsState(Struct, frozen=True, kw_only=True):
         withheld: by service, the variables for which it gets stand-ins.
         running: by service, the values of its spec.
         accepted: the same, but without values that are on trial or have failed there.
-        former: for failed settings that no service has another value of, the last that worked.
+        former: for failed variables that no service uses, the last values that worked.
     """
 
     stored: Settings = Settings()

@@ -180,7 +180,8 @@ def test_restored_spec_gets_the_running_content(way):
     with_app(test)()
 
 
-async def fail_secret_and_stop_using_it(app):
+@with_app
+async def test_deploy_says_that_a_service_without_another_value_gets_a_failed_secret(app):
     with_secret = 'services: {web: {image: "web:1", secrets: [key]}}'
     await app.set_secret(key=b"good")
     await app.deploy(with_secret)
@@ -191,22 +192,6 @@ async def fail_secret_and_stop_using_it(app):
 
     app.cluster.start_fault = lambda _: None
     await app.deploy('services: {web: {image: "web:2"}}')
-    return with_secret
-
-
-@with_app
-async def test_service_that_needs_a_failed_secret_again_gets_the_last_one_that_worked(app):
-    await app.deploy(await fail_secret_and_stop_using_it(app))
-    assert app.secrets("web") == {"key": b"good"}
-    assert "gets it" not in app.notices
-
-
-@with_app
-async def test_deploy_says_that_a_service_without_another_value_gets_a_failed_secret(app):
-    with_secret = await fail_secret_and_stop_using_it(app)
-    for secret in list(app.cluster.memory.secrets()):
-        if secret_bytes(app.operations.sealer, secret) == b"good":
-            await app.operations.payloads.remove_secret(secret.id)
     await app.deploy(with_secret)
     assert app.secrets("web") == {"key": b"bad"}
     assert "secret key has failed, but web has no other value and gets it" in app.notices
