@@ -69,7 +69,8 @@ def _why_superseded(view: View, canary: Canary, service: Service) -> str:
         return "the service was stopped"
     if rollout is None or not rollout.is_running:
         return "its deploy has ended"
-    if service.spec_version > canary.spec_version + own_writes:
+    step = rollout.services.get(service.spec.name)
+    if service.spec_version > canary.spec_version + own_writes or (step and step.is_overridden):
         return "the service was changed meanwhile"
     if candidate is None:
         return "its temporary service was removed"

@@ -16,9 +16,12 @@ from shoal.cli.apps.canary_decision import aborted
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.canaries import CanaryOptions
+from shoal.model.autoscaling.manual import with_replicas
+from shoal.model.canary.records import Canary
 from shoal.model.defaults import image_of
 from shoal.model.errors import Conflict
 from shoal.model.objects import TaskStatus
+from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState
 from tests.unit.manager.apps.app_cluster import APP, after, project
 from tests.unit.manager.apps.canary_cluster import CanaryCluster, web, with_canaries
@@ -85,6 +88,27 @@ async def test_hold_outlasts_engine_api_changes_of_another_service(cluster: Cana
     cluster.elect()
     assert (await cluster.decide("promote")).succeeded
     assert shop.images()["web"] == "new"
+
+
+@pytest.mark.parametrize("replicas", [2, 3])
+def test_stack_file_with_the_running_spec_ends_a_hold(replicas: int):
+    async def test(cluster: CanaryCluster) -> None:
+        shop, manager = cluster.shop, cluster.shop.manager
+        await shop.deploy(project(web=web("old")))
+        await shop.deploy(project(web=web("new")), canary=CanaryOptions(share=10))
+        service = shop.service("web")
+        spec = with_replicas(service.spec, replicas)
+        spec = replace(spec, task_template=replace(spec.task_template, runtime=""))
+        recorder = VersionRecorder(manager.operations, manager.clock)
+        await recorder.update(service.id, ServiceUpdate(spec=spec, version=service.version))
+        await asyncio.sleep(10)
+
+        (canary,) = shop.memory.all_keyed(Canary)
+        assert canary.result.message == "the service was changed meanwhile"
+        assert not shop.memory.keyed(AppRollout, APP).is_running
+        assert shop.images()["web"] == "old"
+
+    with_canaries(test)()
 
 
 PREVIEW = CanaryOptions(preview=True)
