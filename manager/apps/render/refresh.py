@@ -58,6 +58,8 @@ class Refreshed(Struct, frozen=True, kw_only=True):
 
     Attributes:
         unset: the variables that it needs and that now have no value.
+        substituted: the settings for which it has a secret that was never a stored value.
+        unreplaced: those whose stored values it should not get, but has no substitute for.
     """
 
     spec: ServiceSpec
@@ -66,6 +68,8 @@ class Refreshed(Struct, frozen=True, kw_only=True):
     secrets: tuple[PayloadSpec, ...] = ()
     configs: tuple[PayloadSpec, ...] = ()
     unset: frozenset[str] = frozenset()
+    substituted: frozenset[SettingKey] = frozenset()
+    unreplaced: frozenset[SettingKey] = frozenset()
 
 
 class Refresher:
@@ -174,8 +178,8 @@ class Refresher:
             for name, value in new.applied.named_values.items()
             if (VARIABLE, name) not in kept or value != old.applied.named_values.get(name)
         }
-        spec = self._with_secrets(with_entries(result.spec, entries), old, new, uses)
-        return replace(result, spec=spec)
+        spec = self._with_named_secrets(with_entries(result.spec, entries), old, new, uses)
+        return self._with_contents(replace(result, spec=spec), old, uses)
 
     def of_running(self) -> dict[str, Refreshed]:
         """Return the running services as they would be with these settings."""
@@ -252,10 +256,10 @@ class Refresher:
         )
         return specs, set(contents)
 
-    def _with_secrets(
+    def _with_named_secrets(
         self, spec: ServiceSpec, old: ServiceSource, new: ServiceSource, uses: Uses
     ) -> ServiceSpec:
-        """Attach and detach the secrets that commands name, and use their current contents."""
+        """Attach and detach the secrets that commands name."""
         app, named = self._app, new.applied.named_secrets
         detached = old.applied.named_secrets - named - uses.secrets.keys()
         gone = {secret_name(app, key) for key in detached}
@@ -266,34 +270,44 @@ class Refresher:
                 references = [one for one in references if not one.file or one.file.name != key]
                 references.append(SecretReference(secret_name=secret_name(app, key), file=file))
                 references.sort(key=lambda reference: reference.secret_name)
-        names = {secret_name(app, key) for key in self.settings.stored.secrets}
-        kept = {
-            secret_name(app, key.name): one
-            for key, one in self.settings.kept(spec.name).items()
-            if key.kind == SECRET
-        }
-        for key, variable in uses.secrets.items():
+        return with_container(spec, secrets=tuple(references))
+
+    def _with_contents(self, result: Refreshed, old: ServiceSource, uses: Uses) -> Refreshed:
+        """Give the spec's secrets their current contents, or those that the service keeps."""
+        app, kept = self._app, self.settings.kept(result.spec.name)
+        keys = {
+            secret_name(app, name): key
+            for name, variable in uses.secrets.items()
             # The cluster has a project's own value of such a variable only in the secret.
-            running = self.settings.kept(spec.name).get(SettingKey(VARIABLE, variable))
-            if (
-                running is not None
-                and running.value is None
-                and old.value(variable) is not None
-                and key not in new.applied.secrets
-            ):
-                kept.setdefault(secret_name(app, key), running)
+            if (key := SettingKey(VARIABLE, variable)) in kept and kept[key].value is None
+            if old.value(variable) is not None and name not in result.source.applied.secrets
+        } | {secret_name(app, key.name): key for key in kept if key.kind == SECRET}
+        names = {secret_name(app, key) for key in self.settings.stored.secrets}
+        substituted, unreplaced = set[SettingKey](), set[SettingKey]()
 
         def with_content(one: SecretReference) -> SecretReference:
-            if (earlier := kept.get(one.secret_name)) is not None:
-                if not earlier.entry.is_removed:
-                    return replace(one, secret_id=earlier.entry.value)
-                others = (*earlier.mounted, *earlier.running)
-                return next((other for other in others if other.file == one.file), one)
-            if one.secret_id and one.secret_name in names & self._secrets.keys():
-                return replace(one, secret_id=self._secrets[one.secret_name].id)
-            return one
+            if (key := keys.get(one.secret_name)) is None:
+                if one.secret_id and one.secret_name in names & self._secrets.keys():
+                    return replace(one, secret_id=self._secrets[one.secret_name].id)
+                return one
+            earlier, stored = kept[key], self.settings.stored.entries[key]
+            if not earlier.entry.is_removed:
+                return replace(one, secret_id=earlier.entry.value)
+            others = (*earlier.mounted, *earlier.running)
+            found = next((other for other in others if other.file == one.file), None)
+            if not stored.is_removed and (found or one).secret_id in ("", stored.value):
+                unreplaced.add(key)
+            elif found is not None:
+                substituted.add(key)
+            return found or one
 
-        return with_container(spec, secrets=tuple(map(with_content, references)))
+        references = tuple(map(with_content, container_of(result.spec).secrets))
+        return replace(
+            result,
+            spec=with_container(result.spec, secrets=references),
+            substituted=frozenset(substituted),
+            unreplaced=frozenset(unreplaced),
+        )
 
 
 def _with_image_of(old: ServiceSpec, new: ServiceSpec) -> ServiceSpec:

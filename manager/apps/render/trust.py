@@ -1,17 +1,14 @@
 """Finds the values in a rendered spec that no admin has chosen. Reads files."""
 
-from collections.abc import Iterator
-
-from msgspec.structs import replace
+from collections.abc import Iterator, Mapping
 
 from manager.apps.records.service_source import ServiceSource
-from manager.apps.records.settings import VARIABLE, Entry, SettingKey, present
+from manager.apps.records.settings import SECRET, VARIABLE, Entry, SettingKey, present
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.target import Prepared
 from manager.apps.specs.spec_entries import container_of, secret_ids
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.spec.service import ServiceSpec
 
 
 def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:
@@ -32,14 +29,16 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
                 f"the earlier value of {setting.name}, which {kept.entry.updated_by} has set as"
                 " a deployer. Set it as an admin first, without --no-deploy"
             )
-    for name, entry in present(settings.variables).items():
+    stored = refresher.settings.stored.entries
+    unreplaced = {key: stored[key] for key in result.unreplaced}
+    for name, entry in (present(settings.variables) | _of_kind(VARIABLE, unreplaced)).items():
         if not entry.by_admin and (name in uses.names or short_name(spec) in entry.services):
             return (
                 f"the variable {name}, which {entry.updated_by} has set as a deployer. Check"
                 f" it with `shoal env ls --reveal {name}`, and set it again as an admin"
             )
     used = {reference.secret_name for reference in container_of(spec).secrets}
-    for key, entry in (present(settings.secrets) | _unavoidable(refresher, spec)).items():
+    for key, entry in (present(settings.secrets) | _of_kind(SECRET, unreplaced)).items():
         if not entry.by_admin and secret_name(app_of(spec.labels), key) in used:
             return (
                 f"the secret {key}, which no admin has stored. Set it again as an admin, with"
@@ -50,36 +49,28 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
             "new values through a Compose file that a deployer has deployed. Check the file,"
             " add --no-deploy, and deploy it as an admin"
         )
-    return ""
+    return unattributed_setting(refresher, old, result, of_others=True)
 
 
-def _unavoidable(refresher: Refresher, spec: ServiceSpec) -> dict[str, Entry]:
-    """Return the stored secrets that a service should not get, but has no own value for.
+def _of_kind(kind: str, entries: Mapping[SettingKey, Entry]) -> dict[str, Entry]:
+    return {key.name: entry for key, entry in entries.items() if key.kind == kind}
 
-    It then has the stored value, or its running one, whose author is not known.
+
+def unattributed_setting(
+    refresher: Refresher, old: ServiceSource, result: Refreshed, *, of_others: bool = False
+) -> str:
+    """Describe an earlier value of unknown author that rendering has put into the spec.
+
+    It is the service's own, or else one `of_others`, which is new to it.
     """
-    ids, found = secret_ids(spec), {}
-    for key, kept in refresher.settings.kept(spec.name).items():
-        stored = refresher.settings.stored.entries[key]
-        identity = ids.get(secret_name(app_of(spec.labels), key.name))
-        if key.kind == VARIABLE or not kept.entry.is_removed or stored.is_removed:
-            continue
-        if identity in ("", stored.value):
-            found[key.name] = stored
-        elif identity in {one.secret_id for one in set(kept.running) - set(kept.mounted)}:
-            found[key.name] = replace(stored, by_admin=False)
-    return found
-
-
-def unattributed_setting(refresher: Refresher, old: ServiceSource, result: Refreshed) -> str:
-    """Describe an earlier value of unknown author that rendering has put into the spec."""
-    spec = result.spec
+    spec, own = result.spec, refresher.settings.running.get(result.spec.name, {})
     changed = refresher.changed_names(old, result.source, refresher.finder.of(old, spec))
     for key, kept in refresher.settings.kept(spec.name).items():
         is_used = key.name in changed or short_name(spec) in kept.entry.services
         if key.kind != VARIABLE:
             is_used = kept.value in secret_ids(spec).values()
-        if is_used and not kept.has_author:
+        is_unknown = key in result.substituted or (is_used and not kept.has_author)
+        if is_unknown and (key not in own) == of_others:
             return _of_unknown_author(key)
     return ""
 

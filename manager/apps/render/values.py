@@ -60,7 +60,7 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
             results[spec.name] = replace(results[spec.name], spec=safe)
         notices += kept.notices()
     for result in results.values() if target.deploy else ():
-        notices += _failed_secrets(before, after, result.spec)
+        notices += _failed_secrets(before, after, result)
     reconfigured = refresher.of_running() if target.deploy else {}
     return replace(
         _with_results(target, results, notices),
@@ -169,17 +169,20 @@ def _with_results(
     return replace(target, app=app, own_payloads=own, notices=tuple(notices))
 
 
-def _failed_secrets(before: AppState, after: AppState, spec: ServiceSpec) -> Iterator[str]:
-    """Name the failed secrets that a service gets because it has no earlier value to keep."""
-    running, ids = before.release.get(spec.name), secret_ids(spec)
+def _failed_secrets(before: AppState, after: AppState, result: Refreshed) -> Iterator[str]:
+    """Name the failed values that a service gets because it has no earlier secret to keep."""
+    spec, running = result.spec, before.release.get(result.spec.name)
     had = secret_ids(running.service.spec) if running else {}
+    new, kept = secret_ids(spec).keys() - had.keys(), after.settings.kept(spec.name)
     for key in sorted(after.settings.failed):
-        name = secret_name(app_of(spec.labels), key.name)
-        is_stored = ids.get(name) in ("", after.settings.stored.entries[key].value)
-        if key.kind == SECRET and is_stored and name not in had:
+        is_new = secret_name(app_of(spec.labels), key.name) in new
+        is_stored = key in result.unreplaced or (key.kind == SECRET and key not in kept)
+        if is_stored and (is_new or key.kind == VARIABLE):
+            command = "env" if key.kind == VARIABLE else "secret"
             yield (
-                f"the stored value of secret {key.name} has failed, but {short_name(spec)} has"
-                f" no other value and gets it: correct it with `shoal secret set {key.name}`"
+                f"the stored value of {key.kind} {key.name} has failed, but {short_name(spec)}"
+                f" has no other value and gets it: correct it with `shoal {command} set"
+                f" {key.name}`"
             )
 
 

@@ -14,11 +14,18 @@ from manager.apps.records.source_history import SourceHistory
 from manager.apps.records.value_marks import failed_settings
 from manager.apps.records.versions import running_rollout
 from manager.apps.specs.service_specs import named
-from manager.apps.state.settings import Running, SettingsState, ValueReader, or_running_secrets
+from manager.apps.state.settings import (
+    Kept,
+    Running,
+    SettingsState,
+    ValueReader,
+    or_running_secrets,
+)
 from manager.orchestration.orchestrator.readiness import IN_PROGRESS, update_state
 from manager.store.encryption import Sealer
 from manager.view import View, is_stopped
 from shoal.model.apps.compose_files import WrittenProject
+from shoal.model.ids import SecretID
 from shoal.model.spec.service import ServiceSpec
 
 
@@ -87,7 +94,7 @@ def read_state(
     )
     if settings.failed:
         removed = _of_removed_services(sources, reader, settings)
-        former = _former_values(sources, reader, settings)
+        former = _former_values(view, sources, reader, settings)
         settings = replace(settings, accepted={**removed, **settings.accepted}, former=former)
     rollout = running_rollout(view, app)
     steps = rollout.services.items() if rollout is not None else ()
@@ -124,15 +131,22 @@ def _of_removed_services(
 
 
 def _former_values(
-    sources: SourceHistory, reader: ValueReader, settings: SettingsState
+    view: View, sources: SourceHistory, reader: ValueReader, settings: SettingsState
 ) -> Running:
-    unused = {
-        k for k in settings.failed.difference(*settings.running.values()) if k.kind == VARIABLE
+    """Return the last working value of each failed variable that no service uses, or none."""
+    entries, unused = (
+        settings.stored.entries,
+        settings.failed.difference(*settings.running.values()),
+    )
+    found = {
+        key: Kept(replace(entries[key], value="", is_removed=True))
+        for key in unused
+        if key.kind == VARIABLE and not entries[key].is_removed
     }
-    return {
-        key: kept
-        for version in (sources.history.worked() if unused else ())
-        for spec in version.services.values()
-        for key, kept in reader.of(spec, sources.of(spec)).items()
-        if key in unused and kept is not None
-    }
+    for version in sources.history.worked() if found else ():
+        for spec in version.services.values():
+            for key, kept in reader.of(spec, sources.of(spec)).items():
+                if key in found and kept is not None:
+                    left = (one for one in kept.mounted if view.secret(SecretID(one.secret_id)))
+                    found[key] = replace(kept, mounted=tuple(left))
+    return found

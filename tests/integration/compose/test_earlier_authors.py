@@ -107,18 +107,33 @@ async def test_deployer_s_failed_secret_does_not_reach_a_privileged_service(app)
         await app.deploy(PRIVILEGED.replace("cap_add", "secrets: [key], cap_add"))
 
 
-@with_roles
-async def test_privileged_service_gets_no_secret_that_another_service_has_in_that_file(app):
-    web = (
-        "secrets: {chosen: {file: chosen.txt}}\nservices:\n"
-        "  web: {image: 'web:1', secrets: [{source: chosen, target: key}]}\n"
-    )
-    await app.deploy(web, {"chosen.txt": "of web"})
-    fail_web_with(app, "bad")
-    assert not (await app.set_secret("web", key=b"bad")).succeeded
+WEB = "  web: {image: 'web:1', secrets: [%s]}\n"
+OF_DEPLOYER = {
+    "a file": ("{key: {file: key.txt}}", "key"),
+    "another name": ("{other: {file: key.txt}}", "{source: other, target: key}"),
+    "a variable": ("{key: {environment: KEY}}", "key"),
+}
 
-    admin = "  admin: {image: 'admin:1', cap_add: [NET_ADMIN], secrets: [key]}\n"
-    await app.deploy(web + admin, {"chosen.txt": "of web"})
-    assert app.secrets("web") == {"key": b"of web"}
-    assert app.secrets("admin") == {"key": b"bad"}
-    assert "admin has no other value and gets it" in app.notices
+
+@pytest.mark.parametrize("way", OF_DEPLOYER)
+@pytest.mark.parametrize("service", ["itself", "new", "privileged"])
+def test_deployer_s_secret_that_replaces_a_failed_one_gains_no_privileges(way, service):
+    secrets, reference = OF_DEPLOYER[way]
+    head = f"secrets: {secrets}\nservices:\n"
+    vpn = "  vpn: {image: 'vpn:1', cap_add: [NET_ADMIN]%s}\n"
+
+    async def test(app):
+        await app.deploy("services:\n" + WEB % "" + vpn % "" * (service == "privileged"))
+        with acting_as(DEPLOYER):
+            await app.deploy(head + WEB % reference, {"key.txt": "own", ".env": "KEY=own"})
+        fail_web_with(app, "bad")
+        stored = app.set(KEY="bad") if "variable" in way else app.set_secret("web", key=b"bad")
+        assert not (await stored).succeeded
+
+        services = WEB % reference + vpn % ", secrets: [key]"
+        if service == "itself":
+            services = (WEB % "key").replace("image", "cap_add: [NET_ADMIN], image")
+        with pytest.raises(PermissionDenied, match="which a deployer may have chosen"):
+            await app.deploy(head + services, {"key.txt": "admin", ".env": "KEY=admin"})
+
+    with_roles(test)()
