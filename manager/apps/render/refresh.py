@@ -60,6 +60,7 @@ class Refreshed(Struct, frozen=True, kw_only=True):
         unset: the variables that it needs and that now have no value.
         substituted: the settings for which it has a secret that was never a stored value.
         unreplaced: those whose stored values it should not get, but has no substitute for.
+        has_same_secrets: the given spec had the same secrets, as that of a rollback may.
     """
 
     spec: ServiceSpec
@@ -70,6 +71,7 @@ class Refreshed(Struct, frozen=True, kw_only=True):
     unset: frozenset[str] = frozenset()
     substituted: frozenset[SettingKey] = frozenset()
     unreplaced: frozenset[SettingKey] = frozenset()
+    has_same_secrets: bool = False
 
 
 class Refresher:
@@ -178,8 +180,10 @@ class Refresher:
             for name, value in new.applied.named_values.items()
             if (VARIABLE, name) not in kept or value != old.applied.named_values.get(name)
         }
-        spec = self._with_named_secrets(with_entries(result.spec, entries), old, new, uses)
-        return self._with_contents(replace(result, spec=spec), old, uses)
+        attached = self._with_named_secrets(with_entries(result.spec, entries), old, new, uses)
+        result = self._with_contents(replace(result, spec=attached), old, uses)
+        is_same = container_of(result.spec).secrets == container_of(spec).secrets
+        return replace(result, has_same_secrets=is_same)
 
     def of_running(self) -> dict[str, Refreshed]:
         """Return the running services as they would be with these settings."""

@@ -69,6 +69,9 @@ def unattributed_setting(
         is_used = key.name in changed or short_name(spec) in kept.entry.services
         if key.kind != VARIABLE:
             is_used = kept.value in secret_ids(spec).values()
+        is_secret = key.kind == SECRET or key in result.substituted
+        if of_others and is_secret and result.has_same_secrets:
+            continue
         is_unknown = key in result.substituted or (is_used and not kept.has_author)
         if is_unknown and (key not in own) == of_others:
             return _of_unknown_author(key)

@@ -4,6 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.common.engine_http.callers import acting_as
+from shoal.model.api.app_settings import SecretsChange
 from shoal.model.errors import PermissionDenied
 from tests.integration.compose.test_app_rules import forget_ledger
 from tests.integration.compose.test_kept_values import fail_web_with
@@ -137,3 +138,15 @@ def test_deployer_s_secret_that_replaces_a_failed_one_gains_no_privileges(way, s
             await app.deploy(head + services, {"key.txt": "admin", ".env": "KEY=admin"})
 
     with_roles(test)()
+
+
+@with_roles
+async def test_rollback_returns_a_privileged_service_the_secret_that_it_had(app):
+    text = "secrets: {key: {file: key.txt}}\nservices:\n" + WEB % "key"
+    text += "  vpn: {image: 'vpn:1', cap_add: [NET_ADMIN], secrets: [%s]}\n"
+    await app.deploy(text % "key", {"key.txt": "own"})
+    await app.deploy(text % "", {"key.txt": "own"})
+    await app.change(SecretsChange(set={"key": b"pending"}, no_deploy=True))
+
+    assert (await app.rollback(1)).succeeded
+    assert app.secrets("vpn") == {"key": b"own"}
