@@ -45,15 +45,17 @@ def first_tasks(view: View, service: Service) -> list[Task]:
     tasks = [task for task in view.tasks_of_service(service.id) if task.wanted]
     if not tasks or any(task.status.state is TaskState.RUNNING for task in tasks):
         return []
-    working = earlier_working_spec(view, service)
-    if working is None:
-        return []
+    return [task for task in tasks if not task.ended] if is_on_trial(view, service) else []
+
+
+def is_on_trial(view: View, service: Service) -> bool:
+    """Whether the service's spec has other tasks than the last one that worked."""
+    if (working := earlier_working_spec(view, service)) is None:
+        return False
     template = replace(
         working.task_template, force_update=service.spec.task_template.force_update
     )
-    if compare_specs(replace(working, task_template=template), service.spec)[1]:
-        return []
-    return [task for task in tasks if not task.ended]
+    return not compare_specs(replace(working, task_template=template), service.spec)[1]
 
 
 def earlier_working_spec(view: View, service: Service) -> ServiceSpec | None:

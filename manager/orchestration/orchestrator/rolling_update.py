@@ -22,7 +22,7 @@ from manager.orchestration.orchestrator.app_rollbacks import (
     awaited_tasks,
     is_restoring,
 )
-from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks
+from manager.orchestration.orchestrator.fallback import fallback_spec, first_tasks, is_on_trial
 from manager.orchestration.orchestrator.global_nodes import (
     constraints_of,
     excluded_by_platform,
@@ -102,7 +102,8 @@ def _still_watched_slots(
 ) -> tuple[UpdatedSlot, ...]:
     """Return the previous update's slots whose tasks are up to date, to keep monitoring.
 
-    A task that had missed its deadline gets a new deadline.
+    A task that had missed its deadline gets a new deadline. One that the previous update was to
+    replace is monitored again, if its spec has returned without ever having worked.
     """
     if progress is None:
         return ()
@@ -115,6 +116,13 @@ def _still_watched_slots(
         if slot_key_of(task) not in outdated:
             late = slot.settled_at is not None and task.status.state < TaskState.RUNNING
             found.append(UpdatedSlot(task=slot.task, begun_at=now) if late else slot)
+    if not (found or outdated) and is_on_trial(view, service):
+        found += (
+            UpdatedSlot(task=task.id, begun_at=now)
+            for task in view.tasks_of_service(service.id)
+            if task.wanted and not task.ended and task.spec_version < progress.spec_version
+            if not outdated_tasks.includes(task)
+        )
     return tuple(found)
 
 
