@@ -236,7 +236,8 @@ class Witness:
             case "failed":
                 self.is_after_failure = True
             case "nothing":
-                if command.exit == 0 and before.is_held and self.is_after_failure:
+                is_new = now.history[-1]["Version"] > before.history[-1]["Version"]
+                if command.exit == 0 and is_new and self.is_after_failure:
                     self.is_after_failure = False  # the rollback is a version of its own
             case _:
                 self.worked.append(None)
