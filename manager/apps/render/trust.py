@@ -64,13 +64,15 @@ def unattributed_setting(
     It is the service's own, or else one `of_others`, which is new to it.
     """
     spec, own = result.spec, refresher.settings.running.get(result.spec.name, {})
-    changed = refresher.changed_names(old, result.source, refresher.finder.of(old, spec))
+    uses = refresher.finder.of(old, spec)
+    changed = refresher.changed_names(old, result.source, uses)
+    # A restored spec had these secrets, unless a new value gives it other privileges.
+    had_secrets = of_others and result.has_same_secrets and not changed & uses.other
     for key, kept in refresher.settings.kept(spec.name).items():
         is_used = key.name in changed or short_name(spec) in kept.entry.services
         if key.kind != VARIABLE:
             is_used = kept.value in secret_ids(spec).values()
-        is_secret = key.kind == SECRET or key in result.substituted
-        if of_others and is_secret and result.has_same_secrets:
+        if had_secrets and (key.kind == SECRET or key in result.substituted):
             continue
         is_unknown = key in result.substituted or (is_used and not kept.has_author)
         if is_unknown and (key not in own) == of_others:

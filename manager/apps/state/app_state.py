@@ -134,13 +134,10 @@ def _former_values(
     view: View, sources: SourceHistory, reader: ValueReader, settings: SettingsState
 ) -> Running:
     """Return the last working value of each failed variable that no service uses, or none."""
-    entries, unused = (
-        settings.stored.entries,
-        settings.failed.difference(*settings.running.values()),
-    )
+    entries = settings.stored.entries
     found = {
         key: Kept(replace(entries[key], value="", is_removed=True))
-        for key in unused
+        for key in settings.failed.difference(*settings.running.values())
         if key.kind == VARIABLE and not entries[key].is_removed
     }
     for version in sources.history.worked() if found else ():

@@ -150,3 +150,20 @@ async def test_rollback_returns_a_privileged_service_the_secret_that_it_had(app)
 
     assert (await app.rollback(1)).succeeded
     assert app.secrets("vpn") == {"key": b"own"}
+
+
+@with_roles
+async def test_rollback_gives_no_new_privileges_to_a_deployer_s_secret(app):
+    text = "secrets: {key: {file: key.txt}}\nservices:\n" + WEB % "key"
+    vpn = "  vpn: {image: 'vpn:1', cap_add: ['${CAP:-CHOWN}'], secrets: [%s]}\n"
+    await app.deploy("services:\n" + WEB % "")
+    with acting_as(DEPLOYER):
+        await app.deploy(text, {"key.txt": "own"})
+    fail_web_with(app, "bad")
+    assert not (await app.set_secret("web", key=b"bad")).succeeded
+    await app.deploy(text + vpn % "key", {"key.txt": "admin"})
+    await app.deploy(text + vpn % "", {"key.txt": "admin"})
+    await app.set(CAP="NET_ADMIN")
+
+    with pytest.raises(PermissionDenied, match="which a deployer may have chosen"):
+        await app.rollback(4)
