@@ -33,6 +33,7 @@ from agent.api.restore import RestoreHandlers
 from agent.audit.host_log import HostLog
 from agent.audit.recorder import Recorder
 from agent.audit.socket_peers import SocketPeers
+from agent.backups.leftovers import remove_leftovers
 from agent.cluster.cluster_agent_factory import ClusterAgentFactory
 from agent.cluster.host_cluster import HostCluster
 from agent.cluster.host_replication import HostReplication
@@ -43,11 +44,10 @@ from agent.cluster.network_endpoints import HostNetworkEndpoints
 from agent.config import AgentConfig
 from agent.disk.damage_review import DamageReview
 from agent.disk.state_files import StateFiles
-from agent.engine.backups.leftovers import remove_leftovers
 from agent.engine.container_shares import watch_container_shares
 from agent.engine.engine import Engine, EngineSettings
 from agent.engine.grace_periods import grace_at_shutdown, spare_seconds
-from agent.floating_ip.controller import await_handover
+from agent.floating_ip.task_controller import await_handover
 from agent.git.leftovers import remove_git_jobs
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages

@@ -19,7 +19,7 @@ from manager.active_manager import ActiveManager, private_socket
 from manager.agents.connections import AgentLeaves
 from manager.api.app import cluster_api
 from manager.api.backend import Backend
-from manager.backup.directory_watch import watch_backup_directory
+from manager.backup.storage.directory_watch import watch_backup_directory
 from manager.control.operations import RandomSources
 from manager.controller_runner import ControllerRunner
 from manager.controllers import STARTUP_ALERTS
@@ -183,10 +183,10 @@ class Manager:
 
     async def _restore_and_serve(self, kv: EtcdKV, own: HostState) -> None:
         await import_in_thread(
-            "manager.backup.restore.restorer", "manager.backup.restore.server"
+            "manager.backup.cluster_restore.restorer", "manager.backup.cluster_restore.server"
         )
-        from manager.backup.restore.restorer import Restorer
-        from manager.backup.restore.server import restore_and_serve
+        from manager.backup.cluster_restore.restorer import Restorer
+        from manager.backup.cluster_restore.server import restore_and_serve
 
         async def ready() -> Memory:
             await self._ready.wait()

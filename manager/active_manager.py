@@ -10,7 +10,7 @@ from pathlib import Path
 
 from manager.agents.connections import AgentConnections
 from manager.agents.git_jobs import run_git_job
-from manager.backup.backups import Backups
+from manager.backup.cluster.operations import Backups
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
 from manager.control.operations import RandomSources

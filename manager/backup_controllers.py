@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from manager.backup.scheduled_backups import ScheduledBackups
+from manager.backup.cluster.scheduled_backups import ScheduledBackups
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.view import View
 from manager.wiring import ManagerParts
@@ -44,14 +44,14 @@ def cluster_backups(m: ManagerParts, c: Context) -> Reconcile:
     ).reconcile
 
 
-def image_recovery(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.images.recovery import ImageRecovery
+def image_restore(m: ManagerParts, c: Context) -> Reconcile:
+    from manager.backup.images.restore import ImageRestore
 
-    return ImageRecovery(m.memory, c.commit, _storages(m), _node_images(m), m.clock).reconcile
+    return ImageRestore(m.memory, c.commit, _storages(m), _node_images(m), m.clock).reconcile
 
 
 def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.volumes.controller import VolumeBackups
+    from manager.backup.volume_controller import VolumeBackups
     from manager.backup.volumes.job_tools import JobTools
     from manager.backup.volumes.node_jobs import NodeJobs
     from manager.backup.volumes.node_volumes import NodeVolumes
@@ -69,7 +69,7 @@ def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def definition_backups(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.backup.apps.saving import DefinitionBackups
+    from manager.backup.definitions.saving import DefinitionBackups
 
     storages, nodes = _storages(m), _node_images(m)
     return DefinitionBackups(m.operations, c.commit, storages, nodes, m.clock).reconcile
@@ -104,11 +104,11 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "image recovery",
         Scope.LEADER,
-        image_recovery,
+        image_restore,
         woken_by=(BackupSchedule, ImageBackup, Node, Service),
         batch_seconds=0.5,
         needed_if=lambda view: bool(view.all_keyed(ImageBackup)),
-        imports=("manager.backup.images.recovery", "manager.images.transfer"),
+        imports=("manager.backup.images.restore", "manager.images.transfer"),
         can_wait=True,
     ),
     Controller(
@@ -122,7 +122,7 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
         ),
         batch_seconds=0.2,
         needed_if=_has_volume_backups,
-        imports=("manager.backup.volumes.controller",),
+        imports=("manager.backup.volume_controller",),
         can_wait=True,
     ),
     Controller(
@@ -132,7 +132,7 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
         woken_by=(BackupSchedule, VolumeSchedule, VolumeBackupRecord, DefinitionBackup),
         batch_seconds=0.2,
         needed_if=lambda view: bool(view.all_keyed(VolumeSchedule)),
-        imports=("manager.backup.apps.saving", "manager.images.transfer"),
+        imports=("manager.backup.definitions.saving", "manager.images.transfer"),
         can_wait=True,
     ),
 )

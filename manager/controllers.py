@@ -14,7 +14,7 @@ from manager.agents import agent_http
 from manager.apps.plan.address_survey import AddressFinder, affects_addresses
 from manager.audit import stored_log
 from manager.audit.elections import note_election
-from manager.backup.returning_managers import ReturningManagers
+from manager.backup.cluster_restore.returning_managers import ReturningManagers
 from manager.ca.root_rotation import RootRotation
 from manager.control import floating_ip
 from manager.controller_runner import Context, Controller, Reconcile, Scope

@@ -48,7 +48,7 @@ from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
 from shoal.model.git.reviews import ReviewApp, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
-from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
+from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import (
     AcmeAccount,
@@ -69,7 +69,7 @@ from shoal.model.plugins import ClusterPlugin
 from shoal.model.public_addresses import NodeAddresses
 from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.reboots import RebootSchedule, RollingReboot
-from shoal.model.recreation import RecoveryProgress, Recreation
+from shoal.model.recreation import Recreation, RecreationProgress
 from shoal.model.releases import ClusterFormat
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
@@ -233,11 +233,11 @@ KINDS = (
     Kind(ImageVerification, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(TakenOver, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(Recreation, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
-    Kind(RecoveryProgress, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
+    Kind(RecreationProgress, Owner.CLUSTER, Lifetime.CUSTOM),  # cluster
     Kind(RollingReboot, Owner.CLUSTER, Lifetime.CUSTOM),  # queue
     Kind(RebootSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # schedule
     Kind(ImageBackup, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
-    Kind(ImageRecoveryFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
+    Kind(ImageRestoreFailure, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeSchedule, Owner.CLUSTER, Lifetime.CUSTOM),  # scheduled
     Kind(VolumeHold, Owner.CLUSTER, Lifetime.CUSTOM),  # <id>
     Kind(IngressSettings, Owner.CLUSTER, Lifetime.CUSTOM),

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob
-from manager.backup.scheduled_backups import Save
+from manager.backup.cluster.scheduled_backups import Save
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
 from manager.control.credentials import RegistryLogins

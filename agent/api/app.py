@@ -34,13 +34,13 @@ from agent.api.start_check import StartCheckHandlers
 from agent.api.system import HostInfo, SystemHandlers
 from agent.api.volume_archives import VolumeArchiveHandlers
 from agent.api.volumes import VolumeHandlers
+from agent.backups.files.tunnels import RepositoryTunnels
 from agent.build.builder.cache_usage import BuildCacheUsage
 from agent.engine.engine import Engine
 from agent.image_cleanup.removal import ImageRemoval
 from agent.images.new_image import ImageMaker
 from agent.images.read_access import ReadAccess
 from agent.images.store import ImageStore
-from agent.volumes.backups.tunnels import RepositoryTunnels
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.clock import Clock
 from shoal.common.engine_http.router import Router
@@ -107,7 +107,7 @@ async def _load_jobs(
 ) -> tuple[object, ...]:
     await import_in_thread("agent.api.volume_jobs")
     from agent.api.volume_jobs import VolumeJobHandlers
-    from agent.engine.backups.jobs import VolumeJobs
+    from agent.backups.jobs import VolumeJobs
 
     return (VolumeJobHandlers(VolumeJobs(engine, images, gateway.node_images, tunnels)),)
 

@@ -8,7 +8,7 @@ import structlog
 from aiohttp import web
 
 from agent.api.heartbeats import heartbeats
-from agent.engine.backups.jobs import VolumeJobs
+from agent.backups.jobs import VolumeJobs
 from shoal.common.engine_http.call import Call, Stream
 from shoal.common.engine_http.router import handles
 from shoal.common.error_text import printable
@@ -36,7 +36,7 @@ class _Events:
 
 
 class VolumeJobHandlers:
-    """Handlers over `agent.engine.backups`."""
+    """Handlers over `agent.backups`."""
 
     def __init__(self, jobs: VolumeJobs) -> None:
         self._jobs = jobs

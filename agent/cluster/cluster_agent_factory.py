@@ -24,11 +24,11 @@ from agent.disk.state_files import StateFiles
 from agent.engine import task_volumes
 from agent.engine.controller import Credentials, EngineControllers
 from agent.engine.engine import Engine
-from agent.floating_ip.controller import KeepalivedControllers
 from agent.floating_ip.state import FloatingHost
+from agent.floating_ip.task_controller import KeepalivedControllers
 from agent.images.new_image import ImageMaker
 from agent.images.store import ImageStore
-from agent.ingress.proxies import Proxies
+from agent.ingress.proxy_tasks import ProxyTasks
 from agent.network.host_network import HostNetwork
 from shoal.common.clock import Clock
 from shoal.common.cluster.advertise import mesh_address
@@ -97,7 +97,7 @@ class ClusterAgentFactory:
         controllers = EngineControllers(
             self._engine, images, credentials, files, lambda: worker.assignments
         )
-        proxies = Proxies(
+        proxies = ProxyTasks(
             controllers,
             ImageMaker(self._images, self._clock),
             files,
@@ -145,7 +145,7 @@ class ClusterAgentFactory:
 
     def _with_keepalived(
         self,
-        proxies: Proxies,
+        proxies: ProxyTasks,
         controllers: EngineControllers,
         agent: Callable[[], ClusterAgent],
     ) -> KeepalivedControllers:

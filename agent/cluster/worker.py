@@ -17,7 +17,7 @@ from agent.cluster.assignments import NOTHING
 from agent.cluster.journal import Entry, Journal, without_secrets
 from agent.cluster.restored_claims import with_lost_claims_marked
 from agent.cluster.status_report import Reports
-from agent.ingress.proxies import Proxies
+from agent.ingress.proxy_tasks import ProxyTasks
 from agent.runtime.task_controller import Controller
 from agent.task import state_machine
 from agent.task.manager import TaskManager
@@ -124,7 +124,7 @@ class Worker:
         self._has_failed_updates = False
         self._ended = asyncio.Event()
         self._strays_removed = False
-        self.proxies: Proxies | None = None
+        self.proxies: ProxyTasks | None = None
         self._incarnation = 0
         """Of the assignments; `raise_stamp` can put the stamp ahead of them."""
         self.assign_volumes: Callable[[AssignedVolumes], Awaitable[None]] | None = None

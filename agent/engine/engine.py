@@ -70,7 +70,7 @@ from agent.plugins.discovery import locations_of
 from agent.plugins.host import HostPlugins
 from agent.runtime.runtime import Attachment, Runtime
 from agent.volumes.local_driver import Volumes
-from agent.volumes.seeding.seeder import Seeder
+from agent.volumes.seeding.seeding_queue import SeedingQueue
 from shoal.common.clock import Clock
 from shoal.common.engine_http.query import Filters
 from shoal.common.engine_http.shared_filters import PruneFilters
@@ -123,7 +123,7 @@ class Engine:
         self.machine = settings.host_features.machine
         self.volumes = volumes
         self.damaged_files = files.damaged
-        self.seeder = Seeder(volumes)
+        self.seeder = SeedingQueue(volumes)
         state, run = settings.directory.parent, settings.bundles.parent
         self.run_directory = run
         self.plugins = HostPlugins(state, locations_of(run), volumes, files, clock)

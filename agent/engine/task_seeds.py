@@ -9,7 +9,7 @@ from agent.engine.engine import Engine
 from agent.engine.records import MountPoint
 from agent.volumes.seeding.plan import OtherUsers
 from agent.volumes.seeding.record import Seed
-from agent.volumes.seeding.volume_seeding import SeedImages, SeedRequest, VolumeSeeding
+from agent.volumes.seeding.task_seeding import SeedImages, SeedRequest, TaskSeeding
 from shoal.model.apps.project_binds import bind_path
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
@@ -21,7 +21,7 @@ class TaskSeeds:
     def __init__(self, engine: Engine, images: SeedImages, task: AssignedTask) -> None:
         self._engine = engine
         self._seedings = {
-            mount.source: VolumeSeeding(
+            mount.source: TaskSeeding(
                 engine.seeder,
                 _request(task, mount),
                 images,
@@ -54,7 +54,7 @@ class TaskSeeds:
         """Describe the copy the task is running or waiting for; empty if none."""
         return "; ".join(filter(None, map(self._engine.seeder.progress, self._seedings)))
 
-    def _of_local_volumes(self, container: Container) -> Iterator[VolumeSeeding]:
+    def _of_local_volumes(self, container: Container) -> Iterator[TaskSeeding]:
         mounts = container.record.mounts
         for name, seeding in self._seedings.items():
             is_local = any(mount.name == name and not mount.is_of_plugin for mount in mounts)

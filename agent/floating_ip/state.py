@@ -110,7 +110,7 @@ class FloatingHost:
         return self._ended[0] == address and monotonic() - self._ended[1] < _RECENT_SECONDS
 
     def withdraw(self) -> None:
-        """Take a running keepalived out of the election, until a `Keeper` follows it again."""
+        """Take a running keepalived out of the election, until a `PeerUpdater` runs again."""
         if (state := self.load()) is not None:
             self.files.set_priority(0)
             self.save(replace(state, role=Role.WAITING))

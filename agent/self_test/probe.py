@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from agent.engine.task_to_container import container_of
 from agent.ingress.host_mounts import library_mounts
-from agent.ingress.proxy import USER
+from agent.ingress.route_applier import USER
 from agent.self_test import probe_program, steps
 from agent.self_test.leftovers import LABELS
 from shoal.model.assignment import AssignedTask

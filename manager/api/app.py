@@ -155,10 +155,10 @@ async def load_observability(backend: Backend) -> tuple[object, ...]:
 
 async def load_recovery(backend: Backend) -> tuple[object, ...]:
     """Import the handlers that restore an app without its project."""
-    await import_in_thread("manager.api.app_recovery")
-    from manager.api.app_recovery import RecoveryHandlers
+    await import_in_thread("manager.api.definition_restore")
+    from manager.api.definition_restore import DefinitionRestoreHandlers
 
-    return (RecoveryHandlers(backend),)
+    return (DefinitionRestoreHandlers(backend),)
 
 
 async def load_reviews(backend: Backend) -> tuple[object, ...]:

@@ -11,7 +11,7 @@ from manager.access.control import AccessControl
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob, run_git_job
-from manager.backup.backups import Backups
+from manager.backup.cluster.operations import Backups
 from manager.control.operations import Operations
 from manager.images.hosts import ImageHosts
 from manager.ingress.dns.outside import DnsOutside

@@ -3,7 +3,7 @@
 from contextlib import AbstractAsyncContextManager
 
 from manager.api.backend import Backend
-from manager.backup.volumes.repositories import Repositories
+from manager.backup.storage.repositories import Repositories
 from manager.backup.volumes.storages import Storages
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.errors import Unimplemented

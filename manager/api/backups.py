@@ -9,10 +9,11 @@ from msgspec import Struct
 
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
-from manager.backup import schedule, take_over
-from manager.backup.backups import Backups
-from manager.backup.passphrase_notes import what_opens_what
-from manager.backup.status import backup_status, begun_backup
+from manager.backup import take_over
+from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.status import backup_status, begun_backup
+from manager.backup.settings import schedule
+from manager.backup.storage.passphrase_notes import what_opens_what
 from manager.store.keyed_changes import put
 from manager.view import awaits_take_over
 from shoal.common.aio.late_imports import import_in_thread
@@ -27,7 +28,7 @@ from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import VolumeSchedule
 
 if TYPE_CHECKING:
-    from manager.backup.schedule_changes import ScheduleChanges
+    from manager.backup.settings.schedule_changes import ScheduleChanges
 
 
 class BackupHandlers:
@@ -116,8 +117,8 @@ class BackupHandlers:
 
     async def _changes(self, call: Call) -> "ScheduleChanges":
         await import_in_thread("shoal.common.backup.s3")  # checks the destination
-        await import_in_thread("manager.backup.schedule_changes")
-        from manager.backup.schedule_changes import ScheduleChanges
+        await import_in_thread("manager.backup.settings.schedule_changes")
+        from manager.backup.settings.schedule_changes import ScheduleChanges
 
         await self._backend.read(call)
         return ScheduleChanges(

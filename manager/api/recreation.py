@@ -1,4 +1,4 @@
-"""The steps of `shoal cluster create --from`: HTTP handlers over `manager.backup.restore`."""
+"""The steps of `shoal cluster create --from`: handlers over `manager.backup.recreation`."""
 
 import asyncio
 from collections.abc import Callable, Iterable
@@ -12,16 +12,16 @@ from manager.api.backend import Backend
 from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.commands.deployer import Deployer
+from manager.backup.cluster_restore.new_source import reading_from
 from manager.backup.images.status import needed_images, stored_digests, without_copy
-from manager.backup.restore import recreation_steps
-from manager.backup.restore.later_definitions import LaterDefinitions
-from manager.backup.restore.new_source import reading_from
-from manager.backup.restore.node_copies import with_snapshots
-from manager.backup.restore.progress import noting
-from manager.backup.restore.recreation_report import recreation_status
-from manager.backup.schedule import check_destination
-from manager.backup.volumes.restore_plan import check_request
-from manager.backup.volumes.restore_requests import restore_status, start_restore
+from manager.backup.recreation import recreation_steps
+from manager.backup.recreation.later_definitions import LaterDefinitions
+from manager.backup.recreation.node_copies import with_snapshots
+from manager.backup.recreation.progress import noting
+from manager.backup.recreation.recreation_report import recreation_status
+from manager.backup.settings.schedule import check_destination
+from manager.backup.volume_restore.restore_plan import check_request
+from manager.backup.volume_restore.restore_requests import restore_status, start_restore
 from manager.backup.volumes.selection import check_app_name
 from manager.images.hosts import ImageHosts
 from manager.images.transfer import ImageTransfer

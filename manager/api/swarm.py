@@ -12,7 +12,7 @@ from aiohttp import web
 from manager.api.backend import Backend
 from manager.api.services import version_of
 from manager.api.wire.swarm import cluster_json, info_json, swarm_json, warnings
-from manager.backup.status import overdue
+from manager.backup.cluster.status import overdue
 from manager.control.cluster import RotateFlags, cluster_tls
 from manager.control.networks import route_conflicts_of
 from manager.view import View, contact_address_of

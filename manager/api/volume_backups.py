@@ -11,16 +11,11 @@ from manager.api.backend import Backend
 from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_nodes
-from manager.backup import take_over
-from manager.backup.apps.status import definition_statuses, requesting
-from manager.backup.schedule import check_destination
-from manager.backup.volumes import (
-    restore_plan,
-    restore_requests,
-    restore_rights,
-    restore_tests,
-    selection,
-)
+from manager.backup import restore_tests, take_over
+from manager.backup.definitions.status import definition_statuses, requesting
+from manager.backup.settings.schedule import check_destination
+from manager.backup.volume_restore import restore_plan, restore_requests, rights
+from manager.backup.volumes import selection
 from manager.backup.volumes.catalog import app_backups
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.status import backup_status
@@ -171,10 +166,10 @@ class VolumeBackupHandlers:
         planned = restore_plan.plan_restore(self._memory, app, request, saved)
         if caller_apps():
             nodes = NodeVolumes(self._backend.agents)
-            await restore_rights.check_own(self._memory, planned.volumes, nodes)
+            await rights.check_own(self._memory, planned.volumes, nodes)
         if caller_is_limited():
             writer = self._operations.writer
-            await restore_rights.check_unprivileged(self._memory, planned.volumes, writer)
+            await rights.check_unprivileged(self._memory, planned.volumes, writer)
         if not request.skip_backup:
             await self._check_present_data_can_be_saved(request, planned.volumes)
         return planned

@@ -3,11 +3,11 @@
 from aiohttp import web
 from msgspec.structs import replace
 
+from manager import volume_moves
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
-from manager.backup import volume_moves
-from manager.backup.restore_target import restore_target
+from manager.backup.volume_restore.replacement_node import restore_target
 from manager.control.lookup import find_node
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
@@ -19,7 +19,7 @@ from shoal.model.errors import InvalidArgument
 
 
 class VolumeTransferHandlers:
-    """Handlers over `manager.backup.volume_moves`."""
+    """Handlers over `manager.volume_moves`."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend

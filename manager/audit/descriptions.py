@@ -47,7 +47,7 @@ from shoal.model.canary.records import Canary, CanaryPhase
 from shoal.model.changes import Change, Create, Delete, Group, Update
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
-from shoal.model.image_backups import ImageBackup, ImageRecoveryFailure
+from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.image_verification import ImageVerification
 from shoal.model.ingress.certificates import Certificate
 from shoal.model.ingress.dns_records import DnsZone, DnsZoneState
@@ -67,7 +67,7 @@ from shoal.model.objects import (
 )
 from shoal.model.rebalancing import RebalancedServices
 from shoal.model.reboots import RebootSchedule, RollingReboot
-from shoal.model.recreation import RecoveryProgress, Recreation
+from shoal.model.recreation import Recreation, RecreationProgress
 from shoal.model.replication.requests import VolumeRequest
 from shoal.model.requested_backups import RequestedBackups
 from shoal.model.restore_tests import RestoreTestRecord
@@ -107,9 +107,9 @@ _NOT_LOGGED = (
     *(ExternalVolumes, SettingsHold, AppSettings, VersionSources, WithheldSettings),
     *(VersionNote, SignInLink, NetworkDemand, DeployerSidecar),
     *(AppImages, PrivateRouteNames, AppArrival, DefinitionBackup),
-    *(ImageBackup, ImageRecoveryFailure, TakenOver, FormerSchedule, LeaderLosses),
+    *(ImageBackup, ImageRestoreFailure, TakenOver, FormerSchedule, LeaderLosses),
     *(RequestedBackups, ImageVerification, Recreation, DnsZoneState),
-    *(SpecJournal, GitBranch, GitLog, RecoveryProgress, RolloutTimers),
+    *(SpecJournal, GitBranch, GitLog, RecreationProgress, RolloutTimers),
 )
 """Not in the audit log. The handlers of `AppSettings` log the names that change."""
 

@@ -1,1 +1,1 @@
-"""Backups of the store: taking, scheduling and verifying them. See docs/design/backup.md."""
+"""Backups and restores of the cluster, and of the volumes, images and definitions of apps."""

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterator, Sequence
 from shlex import join
 from typing import NamedTuple
 
-from manager.apps.volumes.bind_advice import is_data_file
+from manager.apps.volumes.writable_bind_advice import is_data_file
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.orchestration.scheduler.filters import demand_of
 from manager.orchestration.scheduler.nodeinfo import Load

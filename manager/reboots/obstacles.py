@@ -6,7 +6,7 @@ from itertools import chain
 from shlex import quote
 
 from manager.apps.specs.member_readiness import Presence, Presences
-from manager.backup.status import backup_status
+from manager.backup.cluster.status import backup_status
 from manager.member_groups import group_of
 from manager.orchestration.orchestrator.readiness import (
     IN_PROGRESS,

@@ -24,7 +24,7 @@ class ImageBackup(KeyedObject, frozen=True, kw_only=True, gc=False):
     busy_until: datetime | None = None
 
 
-class ImageRecoveryFailure(KeyedObject, frozen=True, kw_only=True, gc=False):
+class ImageRestoreFailure(KeyedObject, frozen=True, kw_only=True, gc=False):
     """Why images that no node has did not come back from the backup, keyed by `SCHEDULED`."""
 
     table = "image-recovery-failure"

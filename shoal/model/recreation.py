@@ -69,7 +69,7 @@ class Recreation(KeyedObject, frozen=True, kw_only=True, gc=False):
     excluded: tuple[str, ...] = ()
 
 
-class RecoveryProgress(KeyedObject, frozen=True, kw_only=True, gc=False):
+class RecreationProgress(KeyedObject, frozen=True, kw_only=True, gc=False):
     """How far global services and later definitions are restored; keyed by `RECREATED`.
 
     Attributes:

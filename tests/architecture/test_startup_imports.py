@@ -23,7 +23,7 @@ _IMPORTED_AT_FIRST_USE = {
         "manager.apps.rollout.canary.controller",
         "manager.apps.plan.planner",
         "manager.autoscaling.autoscaler",
-        "manager.backup.volumes.controller",
+        "manager.backup.volume_controller",
         "manager.gateway.server",
         "manager.git",
         "manager.ingress.certificates.issuer",

@@ -12,9 +12,9 @@ from subprocess import CompletedProcess
 import msgspec
 
 from manager.agents.connector import AgentConnection
+from manager.backup.storage.repositories import open_repositories
+from manager.backup.storage.repository import Repository
 from manager.backup.volumes.node_jobs import NodeJobs, StagedRestore
-from manager.backup.volumes.repositories import open_repositories
-from manager.backup.volumes.repository import Repository
 from manager.control.secrets_and_configs import secret_seal_name
 from manager.store.encryption import Sealer
 from shoal.cli.client.command import first_error

@@ -6,9 +6,9 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from agent.volumes.backups.tunnels import RepositoryTunnels
+from agent.backups.files.tunnels import RepositoryTunnels
 from manager.agents.connector import AgentConnection
-from manager.backup.volumes.repository import Repository
+from manager.backup.storage.repository import Repository
 from shoal.cli.client.command import first_error
 from shoal.common.backup.restic import Restic
 from shoal.common.engine_http.router import Router

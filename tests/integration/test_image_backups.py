@@ -18,17 +18,17 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from msgspec.structs import replace
 
-from manager.backup.files import BackupFiles
-from manager.backup.guarded_storage import open_guarded
-from manager.backup.images.recovery import ImageRecovery
+from manager.backup.cluster.files import BackupFiles
+from manager.backup.cluster.scheduled_backups import ScheduledBackups
+from manager.backup.cluster.status import backup_status
+from manager.backup.images.restore import ImageRestore
 from manager.backup.images.saving import ImageBackups
 from manager.backup.images.status import verification_of
 from manager.backup.images.verification import ImageVerifier
-from manager.backup.schedule import run_now, set_schedule
-from manager.backup.scheduled_backups import ScheduledBackups
-from manager.backup.status import backup_status
-from manager.backup.volumes.repositories import open_repositories
-from manager.backup.volumes.repository import WrongPassphrase
+from manager.backup.settings.schedule import run_now, set_schedule
+from manager.backup.storage.places import open_guarded
+from manager.backup.storage.repositories import open_repositories
+from manager.backup.storage.repository import WrongPassphrase
 from manager.backup.volumes.storages import Storages
 from manager.images.hosts import Copy
 from manager.images.transfer import ImageTransfer
@@ -173,7 +173,7 @@ class Cluster:
         return status.images
 
     async def recover(self) -> None:
-        await ImageRecovery(*self.parts).reconcile()
+        await ImageRestore(*self.parts).reconcile()
 
     def count(self, pattern: str) -> int:
         return len(list(self.place.glob(pattern)))
@@ -423,7 +423,7 @@ async def test_definitions_come_and_go_during_a_backup_and_its_check(tmp_path: P
 
 @pytest.mark.release
 async def test_image_of_a_slow_node_is_not_loaded_again(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setattr("manager.backup.images.recovery._FIRST_RETRY_SECONDS", 0.0)
+    monkeypatch.setattr("manager.backup.images.restore._FIRST_RETRY_SECONDS", 0.0)
     async with running(tmp_path) as cluster:
         node = cluster.node
         await cluster.deploy(node.build(b"a program"), "loaded")

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from manager.backup.guarded_storage import open_guarded
-from manager.backup.volumes.repositories import open_repositories
+from manager.backup.storage.places import open_guarded
+from manager.backup.storage.repositories import open_repositories
 from shoal.model.backup import Credentials, Destination
 from shoal.model.errors import FailedPrecondition
 from shoal.model.take_over import TAKE_OVER_COMMAND

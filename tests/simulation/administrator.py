@@ -5,7 +5,7 @@ import random
 from collections.abc import Mapping
 from contextlib import suppress
 
-from manager.backup.schedule import run_now, set_schedule
+from manager.backup.settings.schedule import run_now, set_schedule
 from manager.monitoring.alerts.configuration import Configuration
 from shoal.model.api.alerts import ChannelSpec, SettingsSpec
 from shoal.model.backup import (

@@ -7,7 +7,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from manager.backup.status import backup_status
+from manager.backup.cluster.status import backup_status
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
 from manager.dispatcher.networks import NetworkAssignments
 from manager.dispatcher.spared_members import SparedMembers

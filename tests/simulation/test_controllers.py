@@ -7,7 +7,7 @@ from datetime import datetime
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.status import backup_status
+from manager.backup.cluster.status import backup_status
 from manager.controller_runner import Reconcile, Scope
 from manager.controllers import CONTROLLERS
 from manager.ingress.certificates.inventory import Inventory

@@ -48,9 +48,9 @@ SINCE_SECOND = (
     "manager.monitoring.alerts.local_copy:LastKnown",
     "manager.apps.records.stored_compose_files:WrittenProject",
     "manager.audit.stored_log:Entry",
-    "manager.backup.files:Credentials",
-    "manager.backup.snapshot:Header",
-    "manager.backup.snapshot:Record",
+    "manager.backup.cluster.files:Credentials",
+    "manager.backup.cluster.snapshot:Header",
+    "manager.backup.cluster.snapshot:Record",
     "shoal.common.host.release_files:LastStart",
     "shoal.common.host.release_files:MemberFormat",
     "shoal.common.host.restore_request:HostState",
@@ -76,7 +76,7 @@ SINCE_THIRD = (
 
 SINCE_FOURTH = (
     "agent.floating_ip.state:State",
-    "manager.backup.apps.definition:AppDefinition",
+    "manager.backup.definitions.definition:AppDefinition",
     "manager.git.credentials:Credentials",
     "shoal.cli.apps.last_cluster:_Folders",
     "shoal.model.ingress.floating_ip:FloatingPlan",

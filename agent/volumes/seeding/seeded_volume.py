@@ -1,6 +1,6 @@
 """Seeds one volume: the initial copy, later updates, and its state for managers.
 
-Blocking; `Seeder` calls it in a thread, with the volume's lock held.
+Blocking; `SeedingQueue` calls it in a thread, with the volume's lock held.
 """
 
 import errno

@@ -8,7 +8,7 @@ from manager.apps.compose.app_spec import AppSpec
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import SettingKey
 from manager.apps.specs.shared_objects import Payloads
-from manager.apps.volumes.bind_outcome import BindOutcome
+from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.view import View
 from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.compose_files import WrittenProject
@@ -65,7 +65,7 @@ class Deploy(_Request, frozen=True, kw_only=True):
     origin: ProjectOrigin | None = None
     previous_origin: ProjectOrigin | None = None
     commit: Commit | None = None
-    binds: BindOutcome = BindOutcome()
+    binds: ConvertedBinds = ConvertedBinds()
 
 
 class Restore(Deploy, frozen=True, kw_only=True):

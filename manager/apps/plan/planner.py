@@ -41,8 +41,8 @@ from manager.apps.specs.shared_objects import (
 )
 from manager.apps.specs.spec_entries import with_payload_ids
 from manager.apps.state.app_state import AppState
-from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.apps.volumes.bind_volumes import record_changes
+from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
 from manager.member_groups import groups_of_specs
@@ -431,7 +431,7 @@ class Planner:
 
     def _plan_bind_record(self) -> None:
         app, deploy = self._target.app.name, self._target.deploy
-        binds = deploy.binds if deploy else BindOutcome()
+        binds = deploy.binds if deploy else ConvertedBinds()
         self._apply(
             *record_changes(self._draft, app, binds.volumes, binds.admin_images, self._now)
         )

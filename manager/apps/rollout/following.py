@@ -24,8 +24,8 @@ from manager.apps.status.canaries import (
     progress_detail,
     watched_of,
 )
-from manager.apps.volumes.bind_notices import left_out_notices
 from manager.apps.volumes.bind_volumes import bind_volumes
+from manager.apps.volumes.conversion_notices import left_out_notices
 from manager.apps.volumes.hidden_files import hidden_file_warnings
 from manager.apps.volumes.image_volumes import (
     image_volume_notices,

@@ -15,13 +15,13 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind, chosen_services
 from manager.apps.compose.conversion import convert
 from manager.apps.records.versions import current_specs
-from manager.apps.volumes import bind_notices, file_edits, pinning_binds
+from manager.apps.volumes import conversion_notices, file_edits, pinning_binds
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_images import ReusableImages
 from manager.apps.volumes.bind_layout import Layout, layout_of
 from manager.apps.volumes.bind_mounts import BindMounts, Images, seeds_of
-from manager.apps.volumes.bind_outcome import BindOutcome
 from manager.apps.volumes.bind_volumes import bind_volumes, known_volumes, taken_names
+from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.folder_sources import (
     Document,
     deployed_sources,
@@ -98,7 +98,7 @@ class ProjectBinds:
                     names.append(name)
         return silent | await volume_states(self._view, names, self._ask, with_files=True)
 
-    async def resolved(self) -> tuple[AppSpec, BindOutcome]:
+    async def resolved(self) -> tuple[AppSpec, ConvertedBinds]:
         """Return the app with bind mounts added to the selected services' specs."""
         document = await self._document(has_files=bool(self._request.binds))
         app, layout, roots = await self._survey(document)
@@ -108,13 +108,15 @@ class ProjectBinds:
         images = {path: root.images for path, root in roots.items()}
         mounts = BindMounts(app.name, Layout({**layout.volumes, **volumes}), images)
         chosen = self._chosen(app)
-        notices, details = bind_notices.path_notices(self._view, app, chosen, mounts, roots)
+        notices, details = conversion_notices.path_notices(
+            self._view, app, chosen, mounts, roots
+        )
         for root in roots.values():
-            notices += bind_notices.silence_notices(root)
+            notices += conversion_notices.silence_notices(root)
             notices += file_edits.left_out_again(root)
-            details += bind_notices.changed_notices(root)
+            details += conversion_notices.changed_notices(root)
         uploads = (content.image for root in roots.values() for content in root.uploads)
-        outcome = BindOutcome(
+        outcome = ConvertedBinds(
             volumes=volumes,
             admin_images=() if caller_is_limited() else tuple(filter(None, uploads)),
             not_uploaded=tuple(path for path, root in roots.items() if root.lacks_upload),
@@ -249,7 +251,7 @@ class ProjectBinds:
 
     def _risks(self, app: AppSpec, roots: Mapping[str, Root]) -> Iterator[RiskyChange]:
         for root in roots.values():
-            yield from bind_notices.root_risks(root)
+            yield from conversion_notices.root_risks(root)
             yield from file_edits.edit_risks(root)
         for path, name in self._left.items():
             specs = self._current.values()
@@ -260,7 +262,7 @@ class ProjectBinds:
             if self._states[volume.name].may_be_written
         }
         for service in self._chosen(app).values() if former else ():
-            yield from bind_notices.takeover_risks(self._view, service, app, former)
+            yield from conversion_notices.takeover_risks(self._view, service, app, former)
 
 
 def _outermost(paths: Mapping[str, str]) -> tuple[str, ...]:

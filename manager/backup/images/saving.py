@@ -17,7 +17,7 @@ from manager.backup.images.status import (
     owners_of,
     without_copy,
 )
-from manager.backup.volumes.image_repository import ImageRepository, digests_in, newest_with
+from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
 from manager.store.keyed_changes import put
@@ -40,7 +40,7 @@ _PASSES = 3
 
 
 class ImageBackups:
-    """Implements `manager.backup.scheduled_backups.Images`."""
+    """Implements `manager.backup.cluster.scheduled_backups.Images`."""
 
     def __init__(
         self,

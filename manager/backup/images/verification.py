@@ -8,8 +8,8 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.images.status import verification_of
+from manager.backup.storage.repository import VERIFY_EVERY, RepositoryDamaged
 from manager.backup.storage_names import storage_name
-from manager.backup.volumes.repository import VERIFY_EVERY, RepositoryDamaged
 from manager.backup.volumes.status import UNVERIFIED
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit

@@ -1,1 +1,1 @@
-"""Scheduled backups of volumes, in restic repositories."""
+"""Backups of volumes, and what their restores read about them."""

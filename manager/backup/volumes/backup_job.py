@@ -7,6 +7,8 @@ from datetime import datetime
 import structlog
 from msgspec.structs import replace
 
+from manager.backup.storage.repository import VERIFY_EVERY, Repository, RepositoryDamaged
+from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.volumes.catalog import (
     MEMBER_IMAGE,
     MEMBER_OF,
@@ -19,8 +21,6 @@ from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import followers, is_database, member_group
 from manager.backup.volumes.other_files import with_other_files
-from manager.backup.volumes.repository import VERIFY_EVERY, Repository, RepositoryDamaged
-from manager.backup.volumes.repository_retention import REQUESTED, expired
 from manager.backup.volumes.restore_test_state import failed_test
 from manager.backup.volumes.status import (
     Schedule,

@@ -1,4 +1,4 @@
-"""Has a node back up one volume, or restore one snapshot. `agent.engine.backups` does the work.
+"""Has a node back up one volume, or restore one snapshot. `agent.backups` does the work.
 
 A job lasts as long as its request: cancelling a call stops the job, and the node cleans up.
 """
@@ -10,8 +10,8 @@ from functools import partial
 from manager.agents.agent_http import agent_client
 from manager.agents.connector import AgentConnector
 from manager.agents.job_streams import job_events
+from manager.backup.storage.repository import Repository
 from manager.backup.volumes.dump_services import dump_loader, dump_sources
-from manager.backup.volumes.repository import Repository
 from manager.control.credentials import registry_auth_of
 from manager.control.secrets_and_configs import secret_bytes
 from manager.dispatcher.assignments import DecryptedSecrets

@@ -6,7 +6,6 @@ from shlex import quote
 
 from msgspec.structs import replace
 
-from manager.backup.replicated_targets import primary_name
 from manager.backup.volumes.catalog import Saved
 from manager.backup.volumes.coverage import FIRST_COPY, AppVolume, mount_name, volumes_of_app
 from manager.backup.volumes.volume_users import services_using
@@ -17,6 +16,7 @@ from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.path_pins import pinned_node, pins_of
 from manager.orchestration.scheduler.volume_advice import is_lost, why_ruled_out
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.replication.primary_only import primary_name
 from manager.sidecars import linked_services
 from manager.view import View
 from shoal.model.errors import FailedPrecondition

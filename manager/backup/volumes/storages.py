@@ -6,9 +6,9 @@ from contextlib import AbstractAsyncContextManager
 
 import msgspec
 
+from manager.backup.storage.repositories import Repositories
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.catalog import Saved, saved_of_app
-from manager.backup.volumes.repositories import Repositories
 from manager.backup.volumes.restore_targets import targets_of
 from manager.backup.volumes.status import schedule_of
 from manager.store.encryption import Sealer

@@ -4,7 +4,7 @@ from collections.abc import Container, Iterator
 from shlex import quote
 from urllib import parse
 
-from manager.backup.status import overdue
+from manager.backup.cluster.status import overdue
 from manager.ingress.certificates.status import WARN_BEFORE
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import bring_back

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from manager.backup.apps.status import covered_apps
+from manager.backup.definitions.status import covered_apps
 from manager.monitoring.problems.wording import capitalized, listed, sentences
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity

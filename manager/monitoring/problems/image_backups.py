@@ -8,7 +8,7 @@ from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import BACKUP_RUN
 from shoal.model.backup import SCHEDULED
-from shoal.model.image_backups import ImageRecoveryFailure
+from shoal.model.image_backups import ImageRestoreFailure
 
 
 def image_backup_problems(view: View) -> Iterator[Problem]:
@@ -27,7 +27,7 @@ def image_backup_problems(view: View) -> Iterator[Problem]:
                 ),
             ),
         )
-    if (failure := view.keyed(ImageRecoveryFailure, SCHEDULED)) is not None:
+    if (failure := view.keyed(ImageRestoreFailure, SCHEDULED)) is not None:
         yield Problem(
             id="backup/lost-images",
             kind=ProblemKind.BACKUP_FAILED,

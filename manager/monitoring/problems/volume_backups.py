@@ -6,7 +6,7 @@ from datetime import datetime
 from typing import NamedTuple
 from urllib.parse import quote
 
-from manager.backup.passphrase_notes import old_passphrases, what_opens_what
+from manager.backup.storage.passphrase_notes import old_passphrases, what_opens_what
 from manager.backup.volumes.coverage import (
     AppVolume,
     all_volumes,
@@ -52,7 +52,7 @@ _TITLES = {
 _REASONS_SHOWN = 3
 
 
-class Recovery(NamedTuple):
+class RestoreAdvice(NamedTuple):
     """The services whose lost volumes have backups, and how to restore those."""
 
     services: set[str]
@@ -190,7 +190,7 @@ def _failing(app: str, volumes: Sequence[VolumeBackup]) -> Problem:
     )
 
 
-def recovery_of(view: View, services: Iterable[str], now: datetime) -> Recovery:
+def recovery_of(view: View, services: Iterable[str], now: datetime) -> RestoreAdvice:
     """Offer a restore for each of these services' apps that has backups of lost volumes.
 
     The member of a running cluster gets none: its old state could damage the others.
@@ -216,7 +216,7 @@ def recovery_of(view: View, services: Iterable[str], now: datetime) -> Recovery:
             if lost:
                 offers.append(_offer(view, app, lost, now))
     actions = tuple(action for _, action in offers if action is not None)
-    return Recovery(covered, [sentence for sentence, _ in offers], actions)
+    return RestoreAdvice(covered, [sentence for sentence, _ in offers], actions)
 
 
 def _newer_copies(

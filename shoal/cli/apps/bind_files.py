@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal import __version__
-from shoal.cli.apps.bind_notices import scan_notices
+from shoal.cli.apps.bind_file_notices import scan_notices
 from shoal.cli.apps.display import Display
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry

@@ -14,8 +14,8 @@ from msgspec import convert
 from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import APP_VARIABLE, app_variable
+from shoal.cli.apps.bind_file_notices import code_notices
 from shoal.cli.apps.bind_files import BindFiles
-from shoal.cli.apps.bind_notices import code_notices
 from shoal.cli.apps.builds import build_images
 from shoal.cli.apps.canaries import require_canaries
 from shoal.cli.apps.canary_flags import add_canary_arguments

@@ -12,7 +12,7 @@ from shoal.cli.backup.app_backups import (
     named_app,
     named_source,
 )
-from shoal.cli.backup.app_recovery import recover
+from shoal.cli.backup.definition_restore import recover
 from shoal.cli.backup.files import warn_of_temporary_keys
 from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
 from shoal.cli.backup.restore_time import parse_time
@@ -22,7 +22,7 @@ from shoal.cli.client.command import run_with_client
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import SystemClock
-from shoal.model.api.app_recovery import RecoveryRequest
+from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.shoal_routes import (
     APP_RESTORE,
     APP_RESTORE_CANCEL,
@@ -116,7 +116,7 @@ def _run(arguments: argparse.Namespace) -> int:
             "If they expire before the restore ends, it fails: then repeat it with new keys.",
         )
     if arguments.deploy:
-        arguments.request = RecoveryRequest(
+        arguments.request = DefinitionRestoreRequest(
             at=at,
             backup=arguments.backup or "",
             node=arguments.node,

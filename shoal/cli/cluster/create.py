@@ -23,7 +23,7 @@ from shoal.cli.cluster.from_backup import Backup
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
 from shoal.cli.cluster.nodes import list_nodes, wait_while
 from shoal.cli.cluster.own_name import store_name
-from shoal.cli.cluster.recovery import Recovery
+from shoal.cli.cluster.recreation import RecreatedApps
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
 from shoal.cli.subcommands import Subcommands
@@ -77,7 +77,7 @@ async def _create(arguments: argparse.Namespace) -> int:
             enrollment.progress.display.note(warning)
         cluster, manager = await creation.form(senders, count, sorted(named))
         if backup is not None:
-            recovery = Recovery(manager, enrollment.progress.display)
+            recovery = RecreatedApps(manager, enrollment.progress.display)
             status = await recovery.run(backup.origin)
             enrollment.end_progress()
             _announce(cluster)

@@ -340,16 +340,16 @@ APP_RESTORE_CANCEL = Route(
 APP_START_EMPTY = Route(
     "POST", "/shoal/v1/apps/{app}/restore/start-empty", DEPLOYER, feature="backups"
 )
-APP_RECOVERY_PLAN = Route(
+DEFINITION_RESTORE_PLAN = Route(
     "POST", "/shoal/v1/apps/{app}/recovery/plan", ADMIN, stream=True, feature="recovery"
 )
-APP_RECOVERY_VOLUMES = Route(
+DEFINITION_RESTORE_VOLUMES = Route(
     "POST", "/shoal/v1/apps/{app}/recovery/volumes", ADMIN, feature="recovery"
 )
-APP_RECOVERY_DEPLOY = Route(
+DEFINITION_RESTORE_DEPLOY = Route(
     "POST", "/shoal/v1/apps/{app}/recovery/deploy", ADMIN, stream=True, feature="recovery"
 )
-APP_RECOVERY_FOLLOW = Route(
+DEFINITION_RESTORE_FOLLOW = Route(
     "POST", "/shoal/v1/apps/{app}/recovery/follow", ADMIN, stream=True, feature="recovery"
 )
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from manager.backup.temporary_etcd import scratch_member
+from manager.backup.cluster.temporary_etcd import scratch_member
 from manager.membership.etcd_flags import PeerTLS
 from manager.membership.etcd_member import EtcdMember
 from manager.membership.etcd_membership import EtcdMembership

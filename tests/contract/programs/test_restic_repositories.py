@@ -19,14 +19,14 @@ import aiohttp
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.volumes.repositories import Repositories, open_repositories
-from manager.backup.volumes.repository import (
+from manager.backup.storage.repositories import Repositories, open_repositories
+from manager.backup.storage.repository import (
     VERIFICATION_PARTS,
     RepositoryDamaged,
     WrongPassphrase,
 )
-from manager.backup.volumes.repository_files import RepositoryFiles
-from manager.backup.volumes.repository_server import Permission, RepositoryServer
+from manager.backup.storage.repository_files import RepositoryFiles
+from manager.backup.storage.repository_server import Permission, RepositoryServer
 from shoal.common.backup.directory import Directory
 from shoal.common.backup.restic import ResticError, tag_arguments
 from shoal.common.clock import SystemClock

@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.volumes.backups import other_files, snapshots
-from agent.volumes.backups.databases.own_files import OWN_FILES
-from agent.volumes.backups.sqlite_copies import copy_databases
+from agent.backups.databases.own_files import OWN_FILES
+from agent.backups.files import other_files, snapshots
+from agent.backups.files.sqlite_copies import copy_databases
 from shoal.common.backup.restic import Restic
 from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import FailedPrecondition

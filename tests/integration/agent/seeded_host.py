@@ -17,8 +17,8 @@ from agent.volumes.local_driver import Volumes
 from agent.volumes.progress import Progress
 from agent.volumes.seeding.plan import OtherUsers
 from agent.volumes.seeding.record import Seed
-from agent.volumes.seeding.seeder import Seeder
-from agent.volumes.seeding.volume_seeding import SeedRequest, VolumeSeeding
+from agent.volumes.seeding.seeding_queue import SeedingQueue
+from agent.volumes.seeding.task_seeding import SeedRequest, TaskSeeding
 from shoal.common.clock import SystemClock
 from shoal.model.apps.project_binds import SeedState
 
@@ -50,7 +50,9 @@ class SeededHost:
 
     def restart(self) -> None:
         self.volumes = Volumes(self.directory / "volumes", SystemClock())
-        self.seeder = Seeder(self.volumes, lambda: _WatchedProgress(lambda: self.on_step()))
+        self.seeder = SeedingQueue(
+            self.volumes, lambda: _WatchedProgress(lambda: self.on_step())
+        )
 
     def seed(self, tracked: Files, untracked: Files | None = None, kind: str = "files") -> Seed:
         return Seed(
@@ -84,7 +86,7 @@ class SeededHost:
         request = SeedRequest(
             volume="data", path="./data", seed=seed, service_id=service, service_name=service
         )
-        seeding = VolumeSeeding(self.seeder, request, self, lambda: self.others)
+        seeding = TaskSeeding(self.seeder, request, self, lambda: self.others)
         await seeding.fetch()
         self.volumes.ensure("data")
         seeding.set_mount_points(frozenset(mount_points))

@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.volumes.seeding.record import Seed
-from shoal.cli.apps.bind_notices import scan_notices
+from shoal.cli.apps.bind_file_notices import scan_notices
 from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.scan import Scan, scan_root
 from shoal.model.apps.project_binds import BindRoot

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.volumes.backups import restored_files, snapshots
+from agent.backups.files import restored_files, snapshots
 from shoal.common.backup.restic import Restic, ResticError
 from shoal.model.errors import FailedPrecondition
 

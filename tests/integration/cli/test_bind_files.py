@@ -17,8 +17,8 @@ from typing import Any
 
 import pytest
 
+from shoal.cli.apps.bind_file_notices import code_notices, scan_notices
 from shoal.cli.apps.bind_files import BindFiles
-from shoal.cli.apps.bind_notices import code_notices, scan_notices
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.binds.archive import END_OF_ARCHIVE, Archive, Ownership
 from shoal.cli.binds.entries import Entry

@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from agent.ingress.loopback import TraefikClient
-from agent.ingress.proxy import MOUNTED, Proxy, Wanted
+from agent.ingress.route_applier import MOUNTED, Proxy, Wanted
 from agent.network.tcp_activity import unanswered_peers
 from shoal.model.spec.service import ServiceSpec
 from tests.integration.ingress.test_traefik import Traefik, backend, routed, started
@@ -63,7 +63,7 @@ async def test_https_has_the_new_routes_when_they_are_reported(
     traefik: Traefik, route: Route, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Traefik switches its entry points in random order, and many domains make HTTPS slow."""
-    monkeypatch.setattr("agent.ingress.proxy._LAST_POLL_SECONDS", 0.005)
+    monkeypatch.setattr("agent.ingress.route_applier._LAST_POLL_SECONDS", 0.005)
     rules = (" || ".join(f"Host(`{n}-{m}.test`)" for m in range(20)) for n in range(60))
     others = [labelled(f"s{n}", http=routed(rule, 1)) for n, rule in enumerate(rules)]
     async with backend("a") as a, backend("b") as b:
@@ -76,7 +76,7 @@ async def test_https_has_the_new_routes_when_they_are_reported(
 async def test_old_task_answers_a_request_whose_first_syn_it_dropped(
     traefik: Traefik, route: Route, busy_task: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("agent.ingress.proxy._CLOSE_AFTER_SECONDS", 60)
+    monkeypatch.setattr("agent.ingress.route_applier._CLOSE_AFTER_SECONDS", 60)
     address = busy_task.getsockname()
     await route(address[1])
     async with asyncio.TaskGroup() as group:
@@ -97,7 +97,7 @@ async def test_old_task_answers_a_request_whose_first_syn_it_dropped(
 async def test_connection_attempts_to_a_dead_task_delay_the_report_only_briefly(
     route: Route, busy_task: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("agent.ingress.proxy._CLOSE_AFTER_SECONDS", 0.2)
+    monkeypatch.setattr("agent.ingress.route_applier._CLOSE_AFTER_SECONDS", 0.2)
     await route(busy_task.getsockname()[1])
     with socket.socket() as attempt:
         attempt.setblocking(False)

@@ -17,7 +17,7 @@ from aiohttp import web
 
 from agent.ingress.default_certificate import self_signed
 from agent.ingress.loopback import TraefikClient
-from agent.ingress.proxy import MOUNTED, Proxy, Wanted
+from agent.ingress.route_applier import MOUNTED, Proxy, Wanted
 from agent.ingress.traefik_config import HOLD_PORT, configuration_of, flags_with
 from shoal.model.ingress.delivery import LOCAL_PORT, Routing
 from shoal.model.ingress.traefik_options import ANY_NAME, LABELS, REQUIRED, Schema, set_option
@@ -366,7 +366,7 @@ async def test_rejected_config_keeps_last_routes_with_new_tasks(
     own_traefik: Traefik, a: int, b: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     traefik = own_traefik
-    monkeypatch.setattr("agent.ingress.proxy._SLOW_SECONDS", 0.1)
+    monkeypatch.setattr("agent.ingress.route_applier._SLOW_SECONDS", 0.1)
     (traefik.directory / MOUNTED).symlink_to("watched")
     good = Apps(labelled("x", f"x.test:{a}"), labelled("y", f"y.test:{a}")).table().routing
     bad = Apps(labelled("x", f"x.test:{b}")).table().routing

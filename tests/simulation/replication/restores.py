@@ -3,9 +3,9 @@
 import random
 from collections.abc import Iterable, Mapping, Sequence
 
-from manager.backup.restore import node_records
-from manager.backup.restore.restorer import Step, steps
-from manager.backup.snapshot import Record, write_records
+from manager.backup.cluster.snapshot import Record, write_records
+from manager.backup.cluster_restore import node_records
+from manager.backup.cluster_restore.restorer import Step, steps
 from manager.membership.force_new_cluster import new_incarnation
 from manager.store.commit import Commit
 from manager.store.kv import KV, Prefix

@@ -9,7 +9,7 @@ from functools import partial
 
 from typing_extensions import override
 
-from manager.backup.snapshot import Record
+from manager.backup.cluster.snapshot import Record
 from manager.orchestration.control_loop.table import TABLE
 from manager.store.memory import Memory
 from shoal.model.assignment import Assignments, Stamp

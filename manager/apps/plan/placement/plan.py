@@ -6,11 +6,15 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.apps.plan.placement.colocation_notices import (
+    crowding_warnings,
+    group_notices,
+    share_warnings,
+)
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.member_notices import MemberReport
 from manager.apps.plan.placement.members import Member, members_of, with_groups
 from manager.apps.plan.placement.node_choice import NodeChoice
-from manager.apps.plan.placement.notices import crowding_warnings, group_notices, share_warnings
 from manager.apps.plan.placement.path_needs import PathNeed, path_needs
 from manager.apps.plan.placement.path_rules import PathOutcome, node_names
 from manager.apps.plan.placement.port_needs import PortNeeds
@@ -18,7 +22,7 @@ from manager.apps.plan.placement.room import Room
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
-from manager.apps.specs.path_lines import PathLine, merged_lines
+from manager.apps.specs.mount_summary import PathLine, merged_lines
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.host_paths import PathSurvey

@@ -2,12 +2,12 @@
 
 import pytest
 
-from agent.engine.backups.scripts import last_lines
-from agent.volumes.backups.databases.database import Launch
-from agent.volumes.backups.databases.mongodb import MONGODB
-from agent.volumes.backups.databases.postgres import POSTGRES
-from agent.volumes.backups.databases.redis import REDIS
-from agent.volumes.backups.snapshots import unreadable_files
+from agent.backups.databases.database import Launch
+from agent.backups.databases.mongodb import MONGODB
+from agent.backups.databases.postgres import POSTGRES
+from agent.backups.databases.redis import REDIS
+from agent.backups.files.snapshots import unreadable_files
+from agent.backups.scripts import last_lines
 
 
 @pytest.mark.parametrize(

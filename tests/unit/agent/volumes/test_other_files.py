@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from agent.volumes.backups import other_files
-from agent.volumes.backups.databases.detection import own_entries
-from agent.volumes.backups.databases.own_files import OWN_FILES
+from agent.backups.databases.detection import own_entries
+from agent.backups.databases.own_files import OWN_FILES
+from agent.backups.files import other_files
 from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import DumpFormat
 from tests.project_files import write_files

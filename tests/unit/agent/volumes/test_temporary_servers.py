@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from agent.volumes.backups import other_files
-from agent.volumes.backups.databases import wrappers
-from agent.volumes.backups.databases.database import Database, Launch
-from agent.volumes.backups.databases.mongodb import MONGODB
-from agent.volumes.backups.databases.mysql import MYSQL
-from agent.volumes.backups.databases.own_files import OWN_FILES
-from agent.volumes.backups.databases.postgres import POSTGRES
-from agent.volumes.backups.databases.redis import REDIS
+from agent.backups.databases import wrappers
+from agent.backups.databases.database import Database, Launch
+from agent.backups.databases.mongodb import MONGODB
+from agent.backups.databases.mysql import MYSQL
+from agent.backups.databases.own_files import OWN_FILES
+from agent.backups.databases.postgres import POSTGRES
+from agent.backups.databases.redis import REDIS
+from agent.backups.files import other_files
 from shoal.model.volumes.snapshot_content import DumpFormat
 
 

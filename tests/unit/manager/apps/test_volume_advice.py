@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from manager.api.live.drain_forecast import drain_forecast
 from manager.apps.specs.drain_risks import drain_risks
-from manager.backup.volume_moves import new_hold
 from manager.monitoring.problems.volumes import volume_actions
 from manager.orchestration.scheduler.volume_advice import why_ruled_out
+from manager.volume_moves import new_hold
 from shoal.common.random_values import SeededIds
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Create, Update

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from manager.api.backups import BackupHandlers
 from manager.api.volume_backups import VolumeBackupHandlers
-from manager.backup.volumes.controller import VolumeBackups
+from manager.backup.storage.repository import RepositoryDamaged
+from manager.backup.volume_controller import VolumeBackups
 from manager.backup.volumes.job_tools import JobTools
-from manager.backup.volumes.repository import RepositoryDamaged
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
 from manager.monitoring.problems.diagnosis import diagnose

@@ -7,15 +7,15 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from manager.api.app_recovery import RecoveryHandlers
-from manager.backup.apps.saving import DefinitionBackups
-from manager.backup.apps.status import definition_statuses
-from manager.backup.volumes.image_repository import ImageRepository
-from manager.backup.volumes.repository import WrongPassphrase
+from manager.api.definition_restore import DefinitionRestoreHandlers
+from manager.backup.definitions.saving import DefinitionBackups
+from manager.backup.definitions.status import definition_statuses
+from manager.backup.storage.image_repository import ImageRepository
+from manager.backup.storage.repository import WrongPassphrase
 from manager.backup.volumes.storages import Storages
 from shoal.common.backup.restic import Snapshot
-from shoal.model.api.app_recovery import RecoveryRequest
 from shoal.model.api.apps import Verdict
+from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.errors import FailedPrecondition
 from tests.controllers import run_controller
@@ -122,7 +122,7 @@ class DefinedApps:
     def __init__(self, apps: base.BackedUpApps) -> None:
         self.apps, self.memory, self.place = apps, apps.memory, apps.storage
         self.shop, self.images = SettingsApp(apps.cluster), Images()
-        self.handlers = RecoveryHandlers(apps.manager.backend)
+        self.handlers = DefinitionRestoreHandlers(apps.manager.backend)
         self.handlers.nodes, self.handlers.deployer = self.images, self.shop.deployer
 
     async def lead(self) -> None:
@@ -157,13 +157,13 @@ class DefinedApps:
 
     async def plan(self, source=SOURCE, **request):
         return await self.apps.call(
-            self.handlers.plan, RecoveryRequest(source=source, **request)
+            self.handlers.plan, DefinitionRestoreRequest(source=source, **request)
         )
 
-    async def confirmed(self, source=SOURCE, **request) -> RecoveryRequest:
+    async def confirmed(self, source=SOURCE, **request) -> DefinitionRestoreRequest:
         plan = await self.plan(source, **request)
         return replace(
-            RecoveryRequest(source=source, **request),
+            DefinitionRestoreRequest(source=source, **request),
             cluster=plan.cluster,
             definition=plan.definition,
             snapshots=tuple(volume.snapshot for volume in plan.volumes),

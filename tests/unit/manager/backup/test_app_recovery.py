@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from manager.apps.records.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
-from manager.backup.apps.definition import decoded, read_definition
+from manager.backup.definitions.definition import decoded, read_definition
 from manager.control.credentials import registry_auth_of
 from manager.gateway.listener import limit_writes
 from manager.view import adopted_volumes, is_stopped

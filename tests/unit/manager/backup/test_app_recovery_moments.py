@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.backup.apps.definition import encoded, read_definition
+from manager.backup.definitions.definition import encoded, read_definition
 from manager.store.draft import Draft
 from shoal.model.changes import Create
 from shoal.model.replication.records import Phase, ReplicatedVolume, VolumeRecord

@@ -6,7 +6,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.restore.anonymous_volumes import claim_missing
+from manager.backup.cluster_restore.anonymous_volumes import claim_missing
 from manager.backup.volumes.status import backup_status
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.volume_backups import BackupSource, RestoreRequest

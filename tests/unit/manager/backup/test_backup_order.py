@@ -3,7 +3,7 @@
 import asyncio
 from datetime import timedelta
 
-from manager.backup.volumes import restore_job
+from manager.backup.volume_restore import restore_job
 from shoal.model.api.volume_backups import BackupRequest, RestoreRequest
 from shoal.model.volume_backups import DatabaseBackup
 from tests.unit.manager.backup.backed_up_apps import (

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.specs.spec_entries import container_of
-from manager.backup.apps.catalog import expired_definitions
-from manager.backup.apps.definition import decoded
-from manager.backup.apps.status import definition_statuses
+from manager.backup.definitions.catalog import expired_definitions
+from manager.backup.definitions.definition import decoded
+from manager.backup.definitions.status import definition_statuses
 from manager.store.draft import Draft
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention

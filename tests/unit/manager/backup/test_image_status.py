@@ -5,12 +5,12 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager.backup.cluster.status import overdue
+from manager.backup.cluster_restore.report import notes
+from manager.backup.cluster_restore.volumes import lost_disk
 from manager.backup.images.second_tries import second_tries
 from manager.backup.images.status import needed_images, without_copy
-from manager.backup.restore.report import notes
-from manager.backup.restore.volumes import lost_disk
-from manager.backup.status import overdue
-from manager.backup.volumes.image_repository import notes_in_use
+from manager.backup.storage.image_repository import notes_in_use
 from shoal.model.apps.versions import AppVersion, VersionState
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination, HostState, ScheduleSpec

@@ -6,10 +6,10 @@ from contextlib import asynccontextmanager
 import pytest
 
 from manager.api.recreation import RecreationHandlers
-from manager.backup.restore import separation
-from manager.backup.restore.later_definitions import LaterDefinitions
-from manager.backup.restore.recreation_report import recreation_status
-from manager.backup.restore.recreation_steps import record_in
+from manager.backup.cluster_restore import separation
+from manager.backup.recreation.later_definitions import LaterDefinitions
+from manager.backup.recreation.recreation_report import recreation_status
+from manager.backup.recreation.recreation_steps import record_in
 from manager.backup.volumes.storages import Storages
 from manager.keyed_kinds import KINDS, Owner
 from manager.store.tables import Tables
@@ -24,8 +24,8 @@ from shoal.model.recreation import (
     LaterApps,
     LaterDefinition,
     LostDataRequest,
-    RecoveryProgress,
     Recreation,
+    RecreationProgress,
     StartRequest,
 )
 from shoal.model.spec.secrets_and_configs import PayloadSpec
@@ -42,7 +42,7 @@ from tests.unit.manager.backup.defined_apps import (
 )
 from tests.unit.manager.backup.test_recreation import apply
 
-_OF_CLUSTER = (BackupSchedule, VolumeSchedule, Recreation, RecoveryProgress, PendingTakeOver)
+_OF_CLUSTER = (BackupSchedule, VolumeSchedule, Recreation, RecreationProgress, PendingTakeOver)
 _KINDS = [k.record for k in KINDS if k.owner in (Owner.APP, Owner.SERVICE, Owner.VOLUME)]
 WITH_QUEUE = SHOP.replace("volumes: {db", "volumes: {jobs: {}, db").replace(
     "services:", "services:\n  queue: {image: shop-queue, volumes: [jobs:/jobs]}"

@@ -2,8 +2,8 @@
 
 from datetime import UTC, datetime, timedelta
 
+from manager.backup.storage.repository_retention import expired
 from manager.backup.volumes.other_files import with_other_files
-from manager.backup.volumes.repository_retention import expired
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention
 

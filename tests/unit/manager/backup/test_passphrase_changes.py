@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from manager.api.backups import BackupHandlers
-from manager.backup.passphrases import MOST_KEPT
+from manager.backup.storage.passphrases import MOST_KEPT
 from manager.backup.volumes.status import schedule_of
 from manager.backup.volumes.storages import Storages
 from shoal.cli.backup import command, schedule_change

@@ -3,8 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.schedule import retime
-from manager.backup.status import backup_status
+from manager.backup.cluster.status import backup_status
+from manager.backup.settings.schedule import retime
 from manager.backup.volumes.selection import deselect_volumes, select_volumes
 from shoal.model.api.volume_backups import VolumeSelection
 from tests.builders import at, make_cluster, tables

@@ -4,11 +4,11 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.restore import separation
-from manager.backup.restore.new_source import reading_from
-from manager.backup.restore.node_copies import with_snapshots
-from manager.backup.restore.recreation_report import recreation_status
-from manager.backup.restore.recreation_steps import (
+from manager.backup.cluster_restore import separation
+from manager.backup.cluster_restore.new_source import reading_from
+from manager.backup.recreation.node_copies import with_snapshots
+from manager.backup.recreation.recreation_report import recreation_status
+from manager.backup.recreation.recreation_steps import (
     changed_apps,
     giving_labels,
     later_apps,

@@ -5,8 +5,8 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.backup import volume_moves
-from manager.backup.restore_target import restore_target
+from manager import volume_moves
+from manager.backup.volume_restore.replacement_node import restore_target
 from manager.backup.volumes.restore_targets import targets_of
 from manager.view import incarnation_of
 from shoal.model.api.volume_backups import BackupSource

@@ -4,7 +4,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from manager.backup.volumes.repository_retention import expired
+from manager.backup.storage.repository_retention import expired
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.errors import InvalidArgument

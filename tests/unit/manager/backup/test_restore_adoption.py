@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.restore.node_records import next_incarnation, surviving_managers
-from manager.backup.restore.report import notes
-from manager.backup.restore.restorer import steps
-from manager.backup.restore.volumes import lost_disk
+from manager.backup.cluster_restore.node_records import next_incarnation, surviving_managers
+from manager.backup.cluster_restore.report import notes
+from manager.backup.cluster_restore.restorer import steps
+from manager.backup.cluster_restore.volumes import lost_disk
 from manager.dispatcher.assignments import DecryptedSecrets, TaskAssignments
 from manager.orchestration.orchestrator import job_modes, replicated_mode, rolling_update
 from manager.orchestration.scheduler.outdated_copies import outdated_copies

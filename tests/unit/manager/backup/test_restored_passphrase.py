@@ -8,9 +8,9 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.api.restore import RestoreHandlers
-from manager.backup.restore.restorer import with_passphrase
-from manager.backup.restore.server import _split_origin
-from manager.backup.snapshot import Record, Snapshot, memory_of
+from manager.backup.cluster.snapshot import Record, Snapshot, memory_of
+from manager.backup.cluster_restore.restorer import with_passphrase
+from manager.backup.cluster_restore.server import _split_origin
 from manager.backup.volumes.storages import Storages
 from manager.store.codec import encode_object
 from manager.store.encryption import Sealer

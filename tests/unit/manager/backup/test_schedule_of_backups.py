@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from manager.backup.backups import Backups
-from manager.backup.files import BackupFiles
-from manager.backup.schedule import run_now, set_schedule
-from manager.backup.scheduled_backups import Save, ScheduledBackups
-from manager.backup.snapshot import read_snapshot
-from manager.backup.status import backup_status, begun_backup, overdue
+from manager.backup.cluster.files import BackupFiles
+from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.scheduled_backups import Save, ScheduledBackups
+from manager.backup.cluster.snapshot import read_snapshot
+from manager.backup.cluster.status import backup_status, begun_backup, overdue
+from manager.backup.settings.schedule import run_now, set_schedule
 from manager.backup.storage_names import storage_name
 from manager.control.wait_until import wait_until
 from manager.store.commit import Commit

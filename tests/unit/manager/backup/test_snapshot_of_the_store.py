@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 from typing_extensions import override
 
-from manager.backup.snapshot import Record, take_snapshot, write_records
+from manager.backup.cluster.snapshot import Record, take_snapshot, write_records
 from manager.store.kv import Put, RangeResult, Selector
 from tests.builders import at
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV

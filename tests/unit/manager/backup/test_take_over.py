@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from manager.api import volume_backups
 from manager.api.backups import BackupHandlers
-from manager.backup.backups import Backups
-from manager.backup.schedule import set_schedule, taking_over
-from manager.backup.scheduled_backups import ScheduledBackups
-from manager.backup.status import backup_status
-from manager.backup.volumes.restore_requests import restore_status
+from manager.backup.cluster.operations import Backups
+from manager.backup.cluster.scheduled_backups import ScheduledBackups
+from manager.backup.cluster.status import backup_status
+from manager.backup.settings.schedule import set_schedule, taking_over
+from manager.backup.volume_restore.restore_requests import restore_status
 from manager.backup.volumes.status import backup_status as volume_status
 from manager.store.commit import Commit
 from shoal.cli.backup.volume_status import check_volumes

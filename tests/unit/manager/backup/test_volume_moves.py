@@ -3,7 +3,11 @@
 import pytest
 
 from manager.apps.specs.member_readiness import Presences
-from manager.backup.volume_moves import (
+from manager.monitoring.problems.volumes import volume_actions
+from manager.orchestration.control_loop.table import TABLE
+from manager.reboots.obstacles import before_moves, before_order
+from manager.store.tables import Tables
+from manager.volume_moves import (
     awaited_reboot,
     finish,
     new_hold,
@@ -11,10 +15,6 @@ from manager.backup.volume_moves import (
     status_of,
     stopped_hold,
 )
-from manager.monitoring.problems.volumes import volume_actions
-from manager.orchestration.control_loop.table import TABLE
-from manager.reboots.obstacles import before_moves, before_order
-from manager.store.tables import Tables
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.changes import Decision
 from shoal.model.container import Mount

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from manager.backup.restore.restorer import Restorer
+from manager.backup.cluster_restore.restorer import Restorer
 from manager.ca.authority import EtcdAuthority
 from manager.membership.intact_files import require_right_data_key
 from manager.membership.secret_files import ManagerFiles

@@ -2,8 +2,8 @@
 
 import pytest
 
-from manager.backup.restore import mesh_members
-from manager.backup.snapshot import take_snapshot
+from manager.backup.cluster.snapshot import take_snapshot
+from manager.backup.cluster_restore import mesh_members
 from shoal.cli.backup.restore import mesh_in
 from shoal.model.api.mesh import MeshMembership
 from shoal.model.errors import FailedPrecondition

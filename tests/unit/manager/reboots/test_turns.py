@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
-from manager.backup.restore.report import notes
-from manager.backup.restore.restorer import steps
+from manager.backup.cluster_restore.report import notes
+from manager.backup.cluster_restore.restorer import steps
 from manager.backup.take_over import paused_work
 from manager.ingress.dns.presence import DnsPresence
 from manager.monitoring.problems.reboots import reboot_problems

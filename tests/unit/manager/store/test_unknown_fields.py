@@ -4,7 +4,7 @@ import pytest
 from msgspec import Struct, json
 from msgspec.structs import replace
 
-from manager.backup.snapshot import read_snapshot, take_snapshot, write_records
+from manager.backup.cluster.snapshot import read_snapshot, take_snapshot, write_records
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put

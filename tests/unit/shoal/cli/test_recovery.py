@@ -4,7 +4,7 @@ import pytest
 
 from shoal.cli.apps.display import PlainDisplay
 from shoal.cli.client.api import UnknownRoute
-from shoal.cli.cluster import recovery
+from shoal.cli.cluster import recreation
 from shoal.common.clock import monotonic
 from shoal.model.api import git_routes, shoal_routes
 from shoal.model.api.git_sources import SourceStatus
@@ -85,7 +85,7 @@ class Manager:
 
 def recover(manager, *, takes_over):
     async def run():
-        command = recovery.Recovery(manager, PlainDisplay())
+        command = recreation.RecreatedApps(manager, PlainDisplay())
         assert await command.conclude(await command.run(Origin()), takes_over=takes_over) == 0
 
     run_virtually(run())
@@ -97,8 +97,8 @@ def test_recovery_names_the_dns_records_and_asks_to_take_over(answer, monkeypatc
         if answer != "y":
             raise FailedPrecondition("cancelled")
 
-    monkeypatch.setattr(recovery, "has_terminal", lambda: answer is not None)
-    monkeypatch.setattr(recovery, "confirm", confirm)
+    monkeypatch.setattr(recreation, "has_terminal", lambda: answer is not None)
+    monkeypatch.setattr(recreation, "confirm", confirm)
     recover(manager := Manager(), takes_over=False)
     said = capsys.readouterr().out
     assert "shop.example.com to 192.0.2.1" in said

@@ -8,7 +8,7 @@ from pathlib import Path
 from agent.api.listeners.unix_sockets import ListeningSockets
 
 
-class Keeper:
+class PeerUpdater:
     """Stores descriptors like systemd, which drops hung-up ones."""
 
     def __init__(self) -> None:
@@ -31,7 +31,7 @@ class Keeper:
 
 
 async def test_next_agent_reuses_the_listening_socket(tmp_path: Path) -> None:
-    path, keeper = tmp_path / "docker.sock", Keeper()
+    path, keeper = tmp_path / "docker.sock", PeerUpdater()
     with await ListeningSockets(keeper, {}).open(path, -1):
         before = path.stat().st_ino
     with socket.socket(socket.AF_UNIX) as client:
@@ -42,7 +42,7 @@ async def test_next_agent_reuses_the_listening_socket(tmp_path: Path) -> None:
 
 
 async def test_socket_with_deleted_file_is_replaced(tmp_path: Path) -> None:
-    path, keeper = tmp_path / "docker.sock", Keeper()
+    path, keeper = tmp_path / "docker.sock", PeerUpdater()
     (await ListeningSockets(keeper, {}).open(path, -1)).close()
     path.unlink()
     later = ListeningSockets(keeper, keeper.left())

@@ -5,8 +5,8 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from manager.backup import volume_moves
-from manager.backup.restore_target import restore_target
+from manager import volume_moves
+from manager.backup.volume_restore.replacement_node import restore_target
 from manager.dispatcher.volumes import assigned_volumes
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.volumes import left_behind

@@ -5,8 +5,8 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager import volume_moves
 from manager.api.live.drain_forecast import drain_forecast
-from manager.backup import volume_moves
 from manager.monitoring.node_ties import NodeTies
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts

@@ -1,0 +1,1 @@
+"""Backups, restores and restore tests of the volumes on this node."""

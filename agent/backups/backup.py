@@ -1,0 +1,311 @@
+"""Backs up one volume of this node: as a database's dump, or its files or their snapshot."""
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.backups import dump_choice
+from agent.backups.databases.detection import (
+    DATABASES,
+    DataDirectory,
+    data_directories,
+    own_entries,
+)
+from agent.backups.databases.own_files import OWN_FILES
+from agent.backups.databases.postgres import STANDBY_FILES
+from agent.backups.dump_choice import Dump, VolumeUser
+from agent.backups.files import other_files, snapshots
+from agent.backups.files.snapshots import Summary
+from agent.backups.files.sqlite_copies import copy_databases
+from agent.backups.guards import check_room, guarded
+from agent.backups.scripts import USERS_COMMAND, Script, ScriptFailed, launch_of
+from agent.backups.served_directories import databases_in, served_directories
+from agent.backups.sqlite_mounts import file_mounts
+from agent.engine.container import Container
+from agent.engine.engine import Engine
+from agent.engine.records import MountPoint
+from agent.engine.volume_replacement import (
+    files_to_read,
+    plain_volume,
+    running_users,
+    staging_directory,
+)
+from shoal.common.backup.restic import Restic
+from shoal.common.linux.background_work import DIE_FIRST
+from shoal.common.random_values import new_hex_id
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.volume_jobs import BackedUp, BackupJob
+from shoal.model.volumes.snapshot_content import (
+    AFTER_DUMP,
+    OTHER_FILES,
+    PART,
+    DumpFormat,
+    SnapshotContent,
+)
+
+_SERVER_WAIT_SECONDS = 120
+_FILE_CLOCK_LAG_NS = 50_000_000
+"""The kernel stamps files with a coarse clock."""
+
+
+class VolumeBackup:
+    """One backup. `report` is called with each step."""
+
+    def __init__(
+        self, engine: Engine, restic: Restic, job: BackupJob, report: Callable[[str], None]
+    ) -> None:
+        self._engine = engine
+        self._restic = restic
+        self._job = job
+        self._report = report
+        self._volume = plain_volume(engine, job.volume)
+        self._files = Path(self._volume.mountpoint)
+        self._warnings: list[str] = []
+        self._doubts: list[str] = []
+
+    async def run(self) -> BackedUp:
+        reader = f"a backup ({new_hex_id()[:12]})"
+        self._engine.volumes.claim(self._volume.name, reader)
+        try:
+            async with self._engine.replicated.using(self._volume.name):
+                content, saved = await self._save()
+        finally:
+            self._engine.volumes.release(reader)
+        return BackedUp(
+            snapshot=saved.snapshot_id,
+            content=content,
+            size=saved.total_bytes_processed,
+            added=saved.data_added,
+            warnings=(*dict.fromkeys(self._doubts), *self._warnings),
+            doubts=tuple(dict.fromkeys(self._doubts)),
+        )
+
+    async def _save(self) -> tuple[SnapshotContent, Summary]:
+        labels, users = await self._engine.seeder.labels(self._volume), await self._users()
+        name = self._volume.name
+        has_snapshots = self._engine.volumes.is_replicated(name)
+        if dump := dump_choice.choose_dump(name, users, has_snapshots=has_snapshots):
+            return await self._save_with_dump(dump, users, labels)
+        content = SnapshotContent(labels=labels)
+        if not has_snapshots:
+            return content, await self._save_files(users, content)
+        self._report("saving the files of a snapshot")
+        async with files_to_read(self._engine, name) as files:
+            return content, await snapshots.save_files(self._restic, files, self._tags(content))
+
+    def _tags(self, content: SnapshotContent) -> dict[str, str]:
+        """Return all tags. `instance` gives a new volume of the same name its own history."""
+        records = self._engine.volumes.assigned.replication.records
+        uids = (record.uid for record in records if record.name == self._volume.name)
+        instance = next(uids, self._volume.created_at.isoformat())  # the same on both nodes
+        return {**self._job.tags, **content.tags(), "instance": instance}
+
+    async def _save_with_dump(
+        self, dump: Dump, users: Sequence[VolumeUser], labels: Mapping[str, str]
+    ) -> tuple[SnapshotContent, Summary]:
+        """Save the other files first: a dump's snapshot then means that all is there.
+
+        If they change meanwhile they are saved again, because the dump may name new ones.
+        That snapshot has the time of the first, so that restic's `latest` is still the dump.
+        """
+        user = next(user for user in users if user.id == dump.container)
+        content = SnapshotContent(
+            format=dump.format, dumped_by=dump.source.service, labels=labels, image=user.image
+        )
+        if (own := OWN_FILES.get(dump.format)) is None:  # a user's command stands for all files
+            return content, await self._save_dump(dump, content)
+        owned, _ = await asyncio.to_thread(own_entries, self._files, dump.path, own)
+        content = replace(content, is_standby=not STANDBY_FILES.isdisjoint(owned))
+        began = time.time_ns() - _FILE_CLOCK_LAG_NS
+        parts = [await self._save_other_files(dump, users, {})]
+        if parts[0] is not None:
+            names = own.written_from.values()
+            content = replace(
+                content,
+                other_files=parts[0].snapshot_id,
+                directory=dump.path,
+                variables={name: user.env.get(name, "") for name in names},
+            )
+        saved = await self._save_dump(dump, content)
+        have_changed = partial(other_files.have_changed, self._files, dump.path, own, began)
+        if parts[0] is not None and await asyncio.to_thread(have_changed):
+            tags, at = {AFTER_DUMP: saved.snapshot_id}, datetime.fromtimestamp(began / 1e9, UTC)
+            parts.append(await self._save_other_files(dump, users, tags, at))
+        others = [part for part in parts if part is not None]
+        size = others[-1].total_bytes_processed if others else 0
+        return content, replace(
+            saved,
+            total_bytes_processed=saved.total_bytes_processed + size,
+            data_added=saved.data_added + sum(part.data_added for part in others),
+        )
+
+    async def _save_other_files(
+        self,
+        dump: Dump,
+        users: Sequence[VolumeUser],
+        tags: Mapping[str, str],
+        at: datetime | None = None,
+    ) -> Summary | None:
+        find = partial(other_files.excluded, directory=dump.path, own=OWN_FILES[dump.format])
+        if (excluded := await asyncio.to_thread(find, self._files)) is None:
+            return None
+        tags = {PART: OTHER_FILES, **tags}
+        if not self._engine.volumes.is_replicated(self._volume.name):
+            return await self._save_live_files(users, tags, excluded, at)
+        async with files_to_read(self._engine, self._volume.name) as files:
+            excluded = await asyncio.to_thread(find, files) or []
+            return await snapshots.save_files(
+                self._restic, files, tags, excluded=excluded, at=at
+            )
+
+    async def _save_dump(self, dump: Dump, content: SnapshotContent) -> Summary:
+        self._report(f"dumping {dump.source.service}")
+        container, settings = self._engine.find(dump.container), dump.source.settings
+        text, env = USERS_COMMAND, {"SHOAL_COMMAND": settings.dump}
+        if (database := DATABASES.get(dump.format)) is not None:
+            text = database.script(database.dump)
+            env = {"SHOAL_DATA": dump.directory, "SHOAL_WAIT": str(_SERVER_WAIT_SECONDS)}
+            env |= database.script_env(launch_of(container))
+        title = f"the dump of service {dump.source.service}"
+        script = Script(self._engine.execs, container, title, DIE_FIRST + text, env)
+        async with (
+            self._naming_oom_kills(container),
+            aclosing(script.read(settings.silent_seconds)) as output,
+        ):
+            name, tags = dump.format.file_name, self._tags(content)
+            # The dump holds locks in the database until restic has read it.
+            saved = await snapshots.save_dump(self._restic.urgent(), name, output, tags)
+        self._warnings += script.warnings
+        self._doubts += script.doubts
+        return saved
+
+    @asynccontextmanager
+    async def _naming_oom_kills(self, container: Container) -> AsyncIterator[None]:
+        """Add the cause to a script's error, if the kernel has killed in its container."""
+        before = await self._oom_kills(container)
+        try:
+            yield
+        except ScriptFailed as error:
+            if await self._oom_kills(container) <= before:
+                raise
+            raise FailedPrecondition(
+                f"{error} (the container or its node ran out of memory, and the kernel kills a"
+                " dump first: raise the service's memory limit, or free memory on the node)"
+            ) from error
+
+    async def _oom_kills(self, container: Container) -> int:
+        try:
+            return (await self._engine.runtime.stats(container.id)).oom_kills
+        except (Conflict, NotFound):  # it has exited, which has its own problem
+            return 0
+
+    async def _save_files(
+        self, users: Sequence[VolumeUser], content: SnapshotContent
+    ) -> Summary:
+        directories = await asyncio.to_thread(data_directories, self._files)
+        in_use = [
+            found
+            for user in users
+            for mount, databases in user.volumes
+            for found in databases
+            if mount.name == self._volume.name and user.serves(found.format)
+        ]
+        self._doubts += dump_choice.file_copy_warnings(in_use, users)
+        async with AsyncExitStack() as stack:
+            if stopped := dump_choice.stopped_databases(directories, users):
+                await stack.enter_async_context(guarded(partial(self._check_stopped, stopped)))
+            return await self._save_live_files(users, self._tags(content))
+
+    async def _save_live_files(
+        self,
+        users: Sequence[VolumeUser],
+        tags: Mapping[str, str],
+        excluded: Sequence[str] = (),
+        at: datetime | None = None,
+    ) -> Summary:
+        async with AsyncExitStack() as stack:
+            copies = None
+            if users:
+                self._report("copying SQLite databases")
+                directory = await stack.enter_async_context(staging_directory(self._engine))
+                async with guarded(partial(check_room, directory, "a copy of a database")):
+                    mounts = file_mounts(self._volume.name, self._writers())
+                    copies = await copy_databases(self._files, directory, mounts)
+                self._doubts += copies.warnings
+            self._report("saving files")
+            return await snapshots.save_files(
+                self._restic, self._files, tags, copies, excluded, at
+            )
+
+    async def _check_stopped(self, databases: Iterable[DumpFormat]) -> None:
+        for container in self._writers():
+            programs = await self._programs(container)
+            for database in (DATABASES[kind] for kind in databases):
+                if not programs.isdisjoint(database.servers):
+                    raise Conflict(
+                        f"{database.name} started while its files were saved: back it up again"
+                    )
+
+    def _writers(self) -> list[Container]:
+        return [
+            container
+            for container in running_users(self._engine, self._volume.name)
+            if any(m.name == self._volume.name and m.rw for m in container.record.mounts)
+        ]
+
+    async def _users(self) -> list[VolumeUser]:
+        sources = {source.task_id: source for source in self._job.sources}
+        return [
+            VolumeUser(
+                id=container.id,
+                image=container.record.config.image,
+                env=launch_of(container).env,
+                source=sources.get(container.record.owner),
+                programs=await self._programs(container),
+                volumes=[
+                    (mount, await self._databases_in(container, mount))
+                    for mount in container.record.mounts
+                    if mount.type == "volume" and mount.rw
+                ],
+                anonymous=frozenset(
+                    filter(
+                        self._engine.volumes.is_adoptable,
+                        (m.name for m in container.record.mounts),
+                    )
+                ),
+            )
+            for container in self._writers()
+        ]
+
+    async def _databases_in(
+        self, container: Container, mount: MountPoint
+    ) -> list[DataDirectory]:
+        volumes, name = self._engine.volumes, mount.name
+        if name not in volumes or volumes.get(name).options:  # a file server may hang
+            return []
+        files = Path(volumes.get(name).mountpoint)
+        served = await asyncio.to_thread(served_directories, await self._pids(container))
+        return await volumes.on_files(name, partial(databases_in, files, mount, served))
+
+    async def _programs(self, container: Container) -> frozenset[str]:
+        return await asyncio.to_thread(_names_of, await self._pids(container))
+
+    async def _pids(self, container: Container) -> Iterable[int]:
+        try:
+            return await self._engine.runtime.pids(container.id)
+        except (Conflict, NotFound):  # it has just exited
+            return ()
+
+
+def _names_of(pids: Iterable[int]) -> frozenset[str]:
+    names = set()
+    for pid in pids:
+        with suppress(OSError):  # it has just exited
+            names.add(Path(f"/proc/{pid}/comm").read_text(errors="replace").strip())
+    return frozenset(names)

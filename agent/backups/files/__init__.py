@@ -1,0 +1,1 @@
+"""Saves and restores the files of a volume with restic."""

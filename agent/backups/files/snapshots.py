@@ -1,0 +1,166 @@
+"""Saves a volume's files or a dump as a restic snapshot, and restores the files."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterable, AsyncIterator, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+
+import msgspec
+
+from agent.backups.files.holes import punch_holes
+from agent.backups.files.sqlite_copies import SqliteCopies
+from shoal.common.aio.child_processes import isolated_python
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.backup.restic import Restic, ResticError, tag_arguments
+from shoal.common.error_text import printable
+from shoal.model.errors import FailedPrecondition
+from shoal.model.volumes.snapshot_content import AFTER_DUMP, FILES_DIRECTORY, SnapshotContent
+
+_VIEW = Path(__file__).with_name("view_program.py")
+_SOME_UNREAD = 3
+_GONE = (
+    *("no such file or directory", "not a directory", "too many levels of symbolic links"),
+    *("invalid argument", "changed type", "type changed"),
+)
+
+
+class Summary(msgspec.Struct, frozen=True):
+    """The last message of `restic backup --json`."""
+
+    snapshot_id: str
+    total_bytes_processed: int
+    data_added: int
+
+
+async def save_files(
+    restic: Restic,
+    volume: Path,
+    tags: Mapping[str, str],
+    copies: SqliteCopies | None = None,
+    excluded: Sequence[str] = (),
+    at: datetime | None = None,
+) -> Summary:
+    """Save a volume's directory, whose files may change or vanish meanwhile. `at` is in UTC."""
+    arguments = ["backup", "--json", *tag_arguments(tags), volume.name]
+    arguments += (f"--exclude={pattern}" for pattern in excluded)
+    if at is not None:
+        arguments.append(f"--time={at:%Y-%m-%d %H:%M:%S}")
+    if copies is not None:
+        arguments.append(f"--exclude-file={copies.excludes}")
+    view = view_of(volume, "ro", copies.directory if copies is not None else None)
+    found: list[Summary] = []
+    try:
+        async with restic.output(*arguments, cwd=volume.parent, wrapper=view) as output:
+            await _read_summary(output, found)
+    except ResticError as error:
+        if error.status != _SOME_UNREAD or not found:
+            raise
+        if unread := list(unreadable_files(error.output)):
+            raise FailedPrecondition(
+                f"snapshot {found[0].snapshot_id[:8]} lacks files that cannot be read, such as"
+                f" {printable(unread[0])}: check the node's disk"
+            ) from error
+    return _only(found)
+
+
+async def save_dump(
+    restic: Restic, name: str, dump: AsyncIterable[bytes], tags: Mapping[str, str]
+) -> Summary:
+    """Save a stream as the file `name`. If the stream raises, there is no snapshot."""
+    arguments = ("backup", "--json", "--stdin", f"--stdin-filename=/{name}")
+    found: list[Summary] = []
+    async with restic.output(*arguments, *tag_arguments(tags), stdin=dump) as output:
+        await _read_summary(output, found)
+    return _only(found)
+
+
+async def content_of(restic: Restic, snapshot: str) -> SnapshotContent:
+    """Read a snapshot's tags, of which a manager of an earlier version passes on only some."""
+    # Not `restic cat snapshot`: in 0.19, it garbles each `%` of the tags.
+    found = await restic.snapshots(snapshot)
+    if not found:
+        raise FailedPrecondition(
+            f"cannot read snapshot {snapshot[:8]}: it is missing or damaged. Choose another"
+            " backup"
+        )
+    return SnapshotContent.of(found[0].tags)
+
+
+async def with_latest_other_files(
+    restic: Restic, snapshot: str, content: SnapshotContent
+) -> SnapshotContent:
+    """Prefer the other files that were read after a dump to those that its tags name."""
+    for later in await restic.snapshots() if content.other_files else ():
+        dump = later.tags.get(AFTER_DUMP, "")
+        if dump and (dump.startswith(snapshot) or snapshot.startswith(dump)):
+            return msgspec.structs.replace(content, other_files=later.id)
+    return content
+
+
+async def restore_files(
+    restic: Restic, snapshot: str, directory: Path, *, only: Sequence[str] = ()
+) -> Path:
+    """Restore a snapshot into an empty directory; return the volume's directory in it."""
+    can_skip_zeros = b"--sparse" in await restic.run("restore", "--help")  # since 0.15
+    arguments = ("restore", f"--target={directory}", *["--sparse"] * can_skip_zeros)
+    arguments += tuple(f"--include={pattern}" for pattern in only)
+    async with restic.output(
+        *arguments, "--", snapshot, wrapper=view_of(directory, "rw")
+    ) as lines:
+        async for _ in lines:
+            continue
+    restored = directory / FILES_DIRECTORY
+    if restored.is_symlink() or not restored.is_dir():
+        raise FailedPrecondition(f"snapshot {snapshot[:8]} does not have a volume's files")
+    if not can_skip_zeros:
+        await uninterrupted(asyncio.to_thread(punch_holes, restored))
+    return restored
+
+
+def view_of(directory: Path, mode: str, copies: Path | None = None) -> Sequence[str]:
+    """Return the words before a command that is to run in a view; see `view_program`."""
+    return (*isolated_python(_VIEW), mode, str(directory), str(copies or "-"))
+
+
+async def _read_summary(output: AsyncIterator[bytes], found: list[Summary]) -> None:
+    """Add the summary to `found`, where it stays if restic then reports an error."""
+    rest = b""
+    async for chunk in output:
+        *lines, rest = (rest + chunk).split(b"\n")
+        for line in lines:
+            with suppress(msgspec.MsgspecError):  # a line about the progress
+                found.append(msgspec.json.decode(line[line.find(b"{") :], type=Summary))
+
+
+def _only(found: Sequence[Summary]) -> Summary:
+    if len(found) != 1:
+        raise FailedPrecondition("restic did not report the snapshot that it saved")
+    return found[0]
+
+
+class _Cause(msgspec.Struct, frozen=True):
+    """restic 0.14 gives the number of a failed read, later versions a message."""
+
+    number: int = msgspec.field(default=0, name="Err")
+    message: str = ""
+
+
+class _FileError(msgspec.Struct, frozen=True):
+    during: str
+    item: str
+    error: _Cause
+
+
+def unreadable_files(errors: str) -> Iterator[str]:
+    """Yield the files that restic could not read, other than because they were replaced."""
+    for line in errors.splitlines():
+        try:
+            found = msgspec.json.decode(line, type=_FileError)
+        except msgspec.MsgspecError:
+            continue
+        cause = found.error
+        text = os.strerror(cause.number).lower() if cause.number else cause.message
+        if found.during == "archival" and text and not any(gone in text for gone in _GONE):
+            yield f"{found.item} ({text})"

@@ -1,0 +1,131 @@
+"""This node's backups and restores of volumes. Imported with the first of them."""
+
+import asyncio
+import re
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+from agent.backups.backup import VolumeBackup
+from agent.backups.dump_loading import DumpLoading
+from agent.backups.files import snapshots
+from agent.backups.files.tunnels import RepositoryTunnels
+from agent.backups.guards import check_room, guarded
+from agent.backups.restore_test import RestoreTest
+from agent.engine.engine import Engine
+from agent.engine.task_images import ImagePuller
+from agent.engine.volume_replacement import (
+    Replace,
+    plain_volume,
+    replacement,
+    staging_directory,
+)
+from agent.images.store import ImageStore
+from agent.volumes.records import check_volume
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.backup.restic import Restic
+from shoal.common.linux.libc import sync_file_system
+from shoal.common.random_values import new_hex_id
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.volume_jobs import (
+    BackedUp,
+    BackupJob,
+    RestoreJob,
+    RestoreTestJob,
+    Staged,
+    Tested,
+)
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, FILES_DIRECTORY
+
+Report = Callable[[str], None]
+_SNAPSHOT_ID = re.compile("[0-9a-f]{8,64}")
+
+
+class VolumeJobs:
+    """Runs the jobs, and keeps the staged restores. `images` returns how tasks get images."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        store: ImageStore,
+        images: Callable[[], ImagePuller],
+        tunnels: RepositoryTunnels,
+    ) -> None:
+        self._engine = engine
+        self._store = store
+        self._images = images
+        self._tunnels = tunnels
+        self._staged: dict[str, Replace] = {}
+        self._swapping = asyncio.Lock()
+        self._testing = asyncio.Lock()
+
+    async def back_up(self, job: BackupJob, report: Report) -> BackedUp:
+        async with self._tunnels.restic(job.access) as restic:
+            keeps_services_stopped = job.tags.get("reason") == BEFORE_RESTORE
+            ranked = restic.urgent() if keeps_services_stopped else restic
+            return await VolumeBackup(self._engine, ranked, job, report).run()
+
+    @asynccontextmanager
+    async def stage(self, job: RestoreJob, report: Report) -> AsyncIterator[Staged]:
+        """Restore a snapshot beside its volume; `swap` can use it during the block."""
+        self._check(job)
+        async with staging_directory(self._engine) as directory:
+            async with (
+                guarded(
+                    partial(check_room, directory, f"a second copy of volume {job.volume}")
+                ),
+                self._tunnels.restic(job.access) as restic,
+            ):
+                warnings = await self._restore(job, restic.urgent(), directory, report)
+            await asyncio.to_thread(sync_file_system, directory)
+            if self._engine.volumes.is_replicated(job.volume):
+                report("copying the files to both nodes")
+            name, files = new_hex_id(), directory / FILES_DIRECTORY
+            async with replacement(self._engine, job.volume, files, job.labels) as replace:
+                self._staged[name] = replace
+                try:
+                    yield Staged(id=name, warnings=warnings)
+                finally:
+                    await uninterrupted(self._discard(name))
+
+    async def test_restore(self, job: RestoreTestJob, report: Report) -> Tested:
+        """Restore a snapshot into a scratch directory, check it, and delete it."""
+        self._check(job.restore)
+        # A cancelled test may still be cleaning up.
+        async with self._testing, self._tunnels.restic(job.restore.access) as restic:
+            test = RestoreTest(self._engine, self._store, self._images(), job, report)
+            return await test.run(restic, self._restore)
+
+    async def swap(self, name: str) -> None:
+        """Replace a volume's files with staged ones, at most once."""
+        async with self._swapping:
+            if name not in self._staged:
+                raise NotFound("the restored files are no longer on the node: restore again")
+            await self._staged[name]()
+            del self._staged[name]
+
+    async def _discard(self, name: str) -> None:
+        async with self._swapping:  # or the files might be deleted while they are swapped in
+            self._staged.pop(name, None)
+
+    def _check(self, job: RestoreJob) -> None:
+        check_volume(job.volume, "", {})
+        if not _SNAPSHOT_ID.fullmatch(job.snapshot):
+            raise InvalidArgument("expected the ID of a snapshot", field="Snapshot")
+        if (job.format is None) != (job.loader is None):
+            raise InvalidArgument("a dump, and only a dump, needs a loader", field="Loader")
+        with suppress(NotFound):  # the swap creates it
+            plain_volume(self._engine, job.volume)
+
+    async def _restore(
+        self, job: RestoreJob, restic: Restic, directory: Path, report: Report
+    ) -> tuple[str, ...]:
+        if job.format is None or job.loader is None:
+            report("restoring files")
+            await snapshots.restore_files(restic, job.snapshot, directory)
+            return ()
+        (target := directory / FILES_DIRECTORY).mkdir()
+        images = self._images()
+        loading = DumpLoading(self._engine, self._store, images, job.loader, job.format, report)
+        return await loading.run(job.volume, restic, job.snapshot, target)

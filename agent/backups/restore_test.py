@@ -1,0 +1,225 @@
+"""Restores a snapshot into a scratch directory, and checks what it holds."""
+
+import asyncio
+import os
+import random
+import re
+import shutil
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.backups.databases.content_checks import CHECKS
+from agent.backups.databases.detection import (
+    DATABASES,
+    DataDirectory,
+    data_directories,
+    directory_of,
+)
+from agent.backups.files import restored_files
+from agent.backups.guards import guarded
+from agent.backups.isolation import Isolated, isolated
+from agent.backups.scripts import Script, launch_of, variables
+from agent.backups.temporary_service import (
+    SERVER_WAIT_SECONDS,
+    TemporaryService,
+    host_files_of,
+)
+from agent.engine.container_create import config_of_image
+from agent.engine.engine import Engine
+from agent.engine.task_images import ImagePuller
+from agent.engine.volume_replacement import staging_directory
+from agent.images.store import ImageStore
+from shoal.common.backup.restic import Restic, ResticError
+from shoal.common.error_text import printable
+from shoal.common.linux.background_work import background_cgroup
+from shoal.model.errors import (
+    ClusterError,
+    Conflict,
+    FailedPrecondition,
+    NotFound,
+    ResourceExhausted,
+    Unavailable,
+)
+from shoal.model.formats.units import format_size
+from shoal.model.volume_jobs import DumpLoader, RestoreJob, RestoreTestJob, Tested
+from shoal.model.volumes.snapshot_content import FILES_DIRECTORY, DumpFormat
+
+Report = Callable[[str], None]
+Restore = Callable[[RestoreJob, Restic, Path, Report], Awaitable[object]]
+
+_RESERVE_BYTES, _RESERVE_FRACTION = 2 * 10**9, 0.1
+_LOADED_FACTOR = 2
+"""A loaded dump also has indexes and a log."""
+_LEAST_MEMORY = 128 << 20
+_EXHAUSTED = re.compile("out of memory|cannot allocate memory|no space left", re.IGNORECASE)
+_NO_ACCESS = re.compile(
+    "access denied|authentication|auth error|unauthorized|no password|password is unknown"
+    '|role ".*" does not exist|the image has no|needs the command CONFIG',
+    re.IGNORECASE,
+)
+
+
+class RestoreTest:
+    """One test. `restore` fetches and loads a snapshot as for a real restore."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        store: ImageStore,
+        images: ImagePuller,
+        job: RestoreTestJob,
+        report: Report,
+    ) -> None:
+        self._engine = engine
+        self._store = store
+        self._images = images
+        self._job = job
+        self._report = report
+        self._started: Isolated | None = None
+
+    async def run(self, restic: Restic, restore: Restore) -> Tested:
+        """Return the result. Only an error that the backup may have caused is a failure."""
+        await restic.run("version")  # its absence is not the backup's fault
+        try:
+            async with (
+                staging_directory(self._engine) as directory,
+                guarded(partial(_check_room, directory, 0)),
+            ):
+                return Tested(checked=await self._test(restic, restore, directory))
+        except (FailedPrecondition, Conflict) as error:
+            return self._judged(error)
+        except (ClusterError, OSError) as error:
+            return Tested(obstacle=printable(str(error)))
+
+    def _judged(self, error: ClusterError) -> Tested:
+        text = printable(str(error))
+        if _EXHAUSTED.search(text):
+            return Tested(obstacle=f"the test lacked memory or disk space: {text}")
+        if isinstance(error, ResticError):
+            return Tested(obstacle=text) if error.status < 0 else Tested(failure=text)
+        if self._started is not None and (needed := self._started.needed(text)):
+            return Tested(
+                obstacle=f"the server may need {', '.join(needed)}, but a test mounts no host"
+                f" path and no other volume; use a config or a secret: {text}"
+            )
+        return Tested(failure=text)
+
+    async def _test(self, restic: Restic, restore: Restore, directory: Path) -> str:
+        job, size = self._job.restore, self._job.size
+        if job.format is None and size > restored_files.SAMPLED_ABOVE:
+            self._report("restoring a sample of the files")
+            rng = random.SystemRandom()
+            if sample := await restored_files.choose_sample(restic, job.snapshot, rng):
+                await _check_room(directory, sample.size)
+                return await restored_files.restore_sample(
+                    restic, job.snapshot, sample, directory
+                )
+        await _check_room(directory, size * (1 if job.format is None else _LOADED_FACTOR))
+        if job.loader is not None:
+            job = replace(job, loader=await self._isolated(job.loader))
+        await restore(job, restic, directory, self._report)
+        self._started, files = None, directory / FILES_DIRECTORY
+        found = [d for d in await asyncio.to_thread(data_directories, files) if d.has_files]
+        if (kind := job.format) and kind in DATABASES and kind not in (d.format for d in found):
+            found += filter(None, [await asyncio.to_thread(directory_of, files, kind)])
+        self._report("checking the files")
+        checked = [await restored_files.check_files(files)]
+        for database in found:
+            if (server := self._server_of(database.format)) is not None:
+                checked.append(await self._read(database, server, files))
+            elif database.format is not DumpFormat.REDIS:  # whose file may be a user's copy
+                raise Unavailable(
+                    "the files were restored, but no service that writes to the volume has an"
+                    f" image of {DATABASES[database.format].name} to read them with"
+                )
+        return "; ".join(checked)
+
+    async def _isolated(self, loader: DumpLoader) -> DumpLoader:
+        if (memory := await asyncio.to_thread(_available_memory) // 2) < _LEAST_MEMORY:
+            raise ResourceExhausted("the node has too little free memory for a second server")
+        host_files = await host_files_of(loader)
+        volume, cgroup = self._job.restore.volume, await background_cgroup()
+        self._started = isolated(loader, volume, host_files, memory, cgroup)
+        return self._started.loader
+
+    def _server_of(self, kind: DumpFormat) -> DumpLoader | None:
+        """Return the service that runs a database. No other image is started for it."""
+        job = self._job.restore
+        if job.loader is not None and job.format is kind:
+            return job.loader
+        for loader in filter(None, (job.loader, *self._job.writers)):
+            container = loader.task.container
+            env = container.env
+            with suppress(NotFound):
+                env += config_of_image(self._store.find(container.image)).env or ()
+            is_labelled = loader.settings.format is kind
+            if is_labelled or DATABASES[kind].is_its_image(container.image, variables(env)):
+                return loader
+        return None
+
+    async def _read(self, found: DataDirectory, server: DumpLoader, files: Path) -> str:
+        """Start the database's server on the restored files, and read all its content."""
+        job, database = self._job.restore, DATABASES[found.format]
+        loader = await self._isolated(server)
+        own = await asyncio.to_thread(_identities, files / found.path)
+        service = TemporaryService(
+            self._engine, self._store, self._images, loader, found.format, self._report
+        )
+        async with service.running(job.volume, files) as container:
+            self._report(f"reading the content of {loader.service}")
+            env = {**database.script_env(launch_of(container))}
+            env["SHOAL_WAIT"] = str(SERVER_WAIT_SECONDS)
+            title = f"reading the restored {database.name}"
+            text = database.script(CHECKS[found.format])
+            script = Script(self._engine.execs, container, title, text, env)
+            try:
+                await script.run()
+            except FailedPrecondition as error:
+                if job.format is not found.format and _NO_ACCESS.search(str(error)):
+                    raise Unavailable(f"Shoal cannot sign in to the server: {error}") from error
+                raise
+            pids = await self._engine.runtime.pids(container.id)
+            if not await asyncio.to_thread(_is_open, own, pids):
+                raise Unavailable(
+                    f"the files were restored, but service {loader.service} does not keep its"
+                    f" data in {printable(os.path.join(loader.path, found.path))}"
+                )
+        return f"{database.name} started, with {', '.join(script.warnings)}"
+
+
+async def _check_room(directory: Path, needed: int) -> None:
+    """Leave the node's containers much more room than a real restore does."""
+    usage = await asyncio.to_thread(shutil.disk_usage, directory)
+    reserve = min(_RESERVE_BYTES, int(usage.total * _RESERVE_FRACTION))
+    if usage.free < needed + reserve:
+        need = f"needs about {format_size(needed)}, and " if needed else ""
+        raise ResourceExhausted(
+            f"the node's disk has no room: {format_size(usage.free)} are free, but a test"
+            f" {need}leaves {format_size(reserve)} to the services"
+        )
+
+
+def _available_memory() -> int:
+    lines = Path("/proc/meminfo").read_text().splitlines()
+    return next(int(line.split()[1]) << 10 for line in lines if line.startswith("MemAvailable"))
+
+
+def _identities(directory: Path) -> set[tuple[int, int]]:
+    """Return what a server on this data has open: the directory, or MongoDB's lock file."""
+    paths = (directory, directory / "WiredTiger.lock")
+    return {(s.st_dev, s.st_ino) for s in map(os.lstat, filter(os.path.lexists, paths))}
+
+
+def _is_open(identities: set[tuple[int, int]], pids: Iterable[int]) -> bool:
+    """Whether a process uses one of the files. Else the server has made a new database."""
+    for pid in pids:
+        with suppress(OSError):  # it has just exited
+            for link in (Path(f"/proc/{pid}/cwd"), *Path(f"/proc/{pid}/fd").iterdir()):
+                with suppress(OSError):  # it has just been closed
+                    if ((found := link.stat()).st_dev, found.st_ino) in identities:
+                        return True
+    return False

@@ -1,0 +1,228 @@
+"""A temporary container of a service, without a network, on files that are being restored."""
+
+import asyncio
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from agent.backups.databases import wrappers
+from agent.backups.databases.database import Database, Launch
+from agent.backups.databases.detection import DATABASES
+from agent.backups.guards import guarded
+from agent.backups.leftovers import RESTORE_LABEL, remove_loader, secrets_directory
+from agent.backups.loading_container import is_init_script, loading_request, with_env
+from agent.backups.scripts import (
+    last_lines,
+    launch_of,
+    variables,
+)
+from agent.disk.secrets_and_configs import SecretsAndConfigs
+from agent.engine import image_defaults
+from agent.engine.container import Container
+from agent.engine.container_create import config_of, config_of_image
+from agent.engine.controller import mount_of_file
+from agent.engine.engine import Engine
+from agent.engine.records import MountPoint
+from agent.engine.task_images import ImagePuller, TaskImages
+from agent.engine.task_seeds import TaskSeeds
+from agent.engine.task_to_container import with_own_sockets
+from agent.images.store import ImageStore
+from agent.logs.query import LogQuery
+from agent.task_delays import mount_deadline
+from agent.volumes import archives
+from agent.volumes.records import Volume
+from shoal.common.aio.dedicated_thread import Lookups
+from shoal.common.aio.uninterrupted import uninterrupted
+from shoal.common.random_values import new_hex_id
+from shoal.model.assignment import Assignments
+from shoal.model.container import ContainerCreate, HealthConfig, Mount
+from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.formats.registry_auth import decode_auth
+from shoal.model.volume_jobs import DumpLoader
+from shoal.model.volumes.snapshot_content import DumpFormat
+
+SERVER_WAIT_SECONDS = 600
+_STOP_SECONDS = 120
+_EXIT_SECONDS = 1
+_LOG_LINES = 20
+_host_paths = Lookups[bool](16)
+
+
+async def host_files_of(loader: DumpLoader) -> set[str]:
+    """Return the sources of the service's binds that are not directories.
+
+    Raises:
+        Unavailable: one of them is on a share that does not respond.
+    """
+    files = set()
+    for path in (m.source for m in loader.task.container.mounts if m.type == "bind"):
+        async with mount_deadline([path]):
+            if not await _host_paths.ask(path, partial(os.path.isdir, path)):
+                files.add(path)
+    return files
+
+
+class TemporaryService:
+    """Runs once. `report` is called with each step.
+
+    Attributes:
+        database: that of `kind`, or else of the image, once the container has started.
+    """
+
+    def __init__(
+        self,
+        engine: Engine,
+        store: ImageStore,
+        images: ImagePuller,
+        loader: DumpLoader,
+        kind: DumpFormat | None,
+        report: Callable[[str], None],
+    ) -> None:
+        self._engine = engine
+        self._store = store
+        self._images = TaskImages(images, lambda: decode_auth(loader.task.registry_auth))
+        self._loader = replace(loader, task=with_own_sockets(loader.task, engine.run_directory))
+        self._report = report
+        self._id = new_hex_id()[:12]
+        self._volumes: list[Volume] = []
+        self.database: Database | None = DATABASES.get(kind) if kind else None
+
+    @asynccontextmanager
+    async def running(self, volume: str, files: Path) -> AsyncIterator[Container]:
+        """Run the service with the directory `files` in place of `volume`, and then stop it.
+
+        After an error, `files` is empty.
+        """
+        staged = self._new_volume()
+        try:
+            archives.exchange(Path(staged.mountpoint), files)
+            container = await self._start(volume, staged)
+            try:
+                async with guarded(partial(self._check_running, container)):
+                    await self._wait_until_healthy(container)
+                    yield container
+            except (FailedPrecondition, Conflict) as error:
+                await self._wait_if_exiting(container)
+                await self._check_running(container)  # then its log has the cause
+                if container.state.oom_killed:  # one of the server's processes
+                    raise FailedPrecondition(f"{error} (out of memory)") from error
+                raise
+            self._report(f"stopping the temporary {self._loader.service}")
+            seconds = None if self.database is None else _STOP_SECONDS
+            await self._engine.lifecycle.stop(container, seconds)
+            archives.exchange(Path(staged.mountpoint), files)
+        finally:
+            await uninterrupted(self._clean_up())
+
+    def _new_volume(self) -> Volume:
+        self._volumes.append(self._engine.volumes.ensure(claimed_by=self._id))
+        return self._volumes[-1]
+
+    async def _clean_up(self) -> None:
+        self._engine.volumes.release(self._id)
+        await remove_loader(self._engine, self._id)
+        for volume in self._volumes:
+            with suppress(NotFound):  # it went with the container
+                await asyncio.to_thread(self._engine.volumes.remove, volume.name)
+
+    async def _start(self, volume: str, staged: Volume) -> Container:
+        self._report(f"starting a temporary {self._loader.service}")
+        host_files = await host_files_of(self._loader)
+        request = loading_request(self._loader, volume, staged.name, host_files)
+        await self._images.fetch(request)
+        seeds = self._seeds(request, staged)
+        await seeds.fetch()
+        created, _ = await self._engine.create(
+            self._adapted(request),
+            f"{self._loader.task.service_name}.restore.{self._id}",
+            labels={RESTORE_LABEL: self._id},
+            files=await self._provide_files(),
+        )
+        container = self._engine.find(created)
+        await seeds.prepare(container)
+        await seeds.apply(container)
+        await self._engine.lifecycle.start(container)
+        return container
+
+    def _seeds(self, request: ContainerCreate, staged: Volume) -> TaskSeeds:
+        """Return the project's files in the service's other volumes, which may be new here."""
+        mounts, task = request.host_config.mounts, self._loader.task
+        for mount in mounts:
+            if mount.source == staged.name and mount.volume_options:
+                Path(staged.mountpoint, mount.volume_options.subpath).mkdir(
+                    parents=True, exist_ok=True
+                )
+        container = replace(task.container, mounts=mounts)
+        return TaskSeeds(self._engine, self._images, replace(task, container=container))
+
+    def _adapted(self, request: ContainerCreate) -> ContainerCreate:
+        """Apply what the image's database needs. Only another image keeps its health check."""
+        image = config_of_image(self._store.find(request.image))
+        config = image_defaults.merge(config_of(request), image)
+        launch = Launch(variables(config.env or ()), image_defaults.command_line(config))
+        known = (d for d in DATABASES.values() if d.is_its_image(request.image, launch.env))
+        self.database = self.database or next(known, None)
+        if self.database is None:
+            return request
+        launch = self.database.for_loading(launch, new_hex_id())
+        mounts = request.host_config.mounts
+        if self.database.stand_alone:
+            launch, scripts = wrappers.wrapped(self.database, launch), self._new_volume()
+            wrappers.write_wrappers(self.database, Path(scripts.mountpoint))
+            mount = Mount(type="volume", source=scripts.name, target=wrappers.DIRECTORY)
+            mounts = (*mounts, replace(mount, read_only=True))
+        return replace(
+            with_env(request, launch.env),
+            host_config=replace(request.host_config, mounts=mounts),
+            entrypoint=tuple(launch.command),
+            cmd=None,
+            healthcheck=HealthConfig(test=("NONE",)),
+        )
+
+    async def _provide_files(self) -> list[MountPoint]:
+        files = SecretsAndConfigs(secrets_directory(self._engine, self._id))
+        files.update(
+            Assignments(
+                secrets={payload.id: payload for payload in self._loader.secrets},
+                configs={payload.id: payload for payload in self._loader.configs},
+            )
+        )
+        provided = await uninterrupted(files.provide(self._loader.task))
+        return [mount_of_file(file) for file in provided if not is_init_script(file.target)]
+
+    async def _wait_until_healthy(self, container: Container) -> None:
+        while (health := container.health) is not None and health.status != "healthy":
+            if health.status == "unhealthy":
+                raise FailedPrecondition(
+                    f"the temporary {self._loader.service}, which has no network, is unhealthy:"
+                    f" {await self._last_output(container)}"
+                )
+            await container.next_change()
+
+    async def _wait_if_exiting(self, container: Container) -> None:
+        """Let the engine notice an exit of the container, which ends its script first."""
+        await asyncio.sleep(_EXIT_SECONDS)
+        with suppress(Conflict, NotFound):
+            if await self._engine.runtime.pids(container.id):
+                return
+        await self._engine.wait(container.id)
+
+    async def _check_running(self, container: Container) -> None:
+        if not (state := container.state).running:
+            cause = "out of memory" if state.oom_killed else await self._last_output(container)
+            raise FailedPrecondition(
+                f"the temporary {self._loader.service} exited with"
+                f" {state.exit_code}: {cause}".removesuffix(": ")
+            )
+
+    async def _last_output(self, container: Container) -> str:
+        lines = self._engine.logs.lines(
+            container.directory, LogQuery(tail=_LOG_LINES), asyncio.Event()
+        )
+        async with aclosing(lines):
+            output = b"".join([line.data async for line in lines])
+        return last_lines(output.decode(errors="replace"), launch_of(container).env)

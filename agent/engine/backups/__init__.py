@@ -1,1 +1,0 @@
-"""The scheduled backups of volumes, as far as they need containers: dumps and restores."""

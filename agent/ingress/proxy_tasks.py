@@ -1,0 +1,110 @@
+"""This node's Traefik tasks: at most one, or two during a replacement.
+
+Implements `agent.cluster.worker.Controllers`.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+import msgspec
+
+from agent.disk.secrets_and_configs import SecretsAndConfigs
+from agent.engine.controller import EngineControllers
+from agent.images.new_image import ImageMaker
+from agent.ingress.health_url import node_health
+from agent.ingress.request_holding import Wake
+from agent.ingress.route_applier import RouteApplier, Wanted
+from agent.ingress.task_controller import ProxyController
+from agent.network.host_network import HostNetwork
+from agent.runtime.task_controller import Controller
+from shoal.model.assignment import AssignedTask, Assignments
+from shoal.model.ids import TaskID
+from shoal.model.ingress.certificates import KeyPair
+from shoal.model.ingress.delivery import ROUTING_ID, Routing
+from shoal.model.ingress.traefik_source import is_proxy
+from shoal.model.states import TaskState
+
+
+class ProxyTasks:
+    """Provides routes and controllers for Traefik's tasks, and delegates other tasks."""
+
+    def __init__(
+        self,
+        controllers: EngineControllers,
+        images: ImageMaker,
+        files: SecretsAndConfigs,
+        network: HostNetwork,
+        wake: Wake,
+    ) -> None:
+        self._wake = wake
+        self._controllers = controllers
+        self._images = images
+        self._files = files
+        self._network = network
+        self._proxies: dict[TaskID, RouteApplier] = {}
+        self._changed = asyncio.Event()
+
+    def make(self, task: AssignedTask) -> Controller:
+        if not is_proxy(task.service_name, task.container):
+            return self._controllers.make(task)
+        return ProxyController(
+            task, self._proxy(task.id), self._controllers, self._images, self._files
+        )
+
+    def owned(self) -> Iterable[TaskID]:
+        return self._controllers.owned()
+
+    def _proxy(self, task: TaskID) -> RouteApplier:
+        if task not in self._proxies:
+            self._proxies[task] = RouteApplier(
+                self._files.directory_of(task), self._network, self._wake
+            )
+            self._changed.set()
+        return self._proxies[task]
+
+    @property
+    def loaded(self) -> bool:
+        """Whether Traefik has loaded the routes of the last assignments."""
+        return not any(proxy.serves_old_routes for proxy in self._proxies.values())
+
+    async def restore(self, assignments: Assignments) -> None:
+        """Restore Traefik's firewall rules from saved assignments after a restart."""
+        for task in _proxy_tasks(assignments):
+            await self._proxy(task.id).restore()
+
+    def update(self, assignments: Assignments) -> None:
+        for gone in self._proxies.keys() - assignments.tasks.keys():
+            self._proxies.pop(gone).want(None)
+            self._changed.set()
+        secrets = assignments.secrets
+        if ROUTING_ID not in secrets:
+            for task in _proxy_tasks(assignments):
+                self._proxy(task.id).want(None)
+            return
+        routing = msgspec.json.decode(secrets[ROUTING_ID].data, type=Routing)
+        if not all(key in secrets for key in routing.certificates):
+            return  # they did not fit in this message and arrive with the next
+        certificates = tuple(
+            msgspec.json.decode(secrets[key].data, type=KeyPair) for key in routing.certificates
+        )
+        health = node_health(assignments)
+        for task in _proxy_tasks(assignments):
+            stopping = task.desired_state >= TaskState.SHUTDOWN
+            self._proxy(task.id).want(Wanted(routing, certificates, stopping, health))
+
+    async def run(self, on_change: Callable[[], None]) -> None:
+        """Keep all Traefik tasks configured; call `on_change` if `loaded` may change."""
+        running: dict[RouteApplier, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._changed.clear()
+                for gone in running.keys() - self._proxies.values():
+                    running.pop(gone).cancel()
+                for new in self._proxies.values() - running.keys():
+                    running[new] = group.create_task(new.run(on_change), name="Traefik")
+                await self._changed.wait()
+
+
+def _proxy_tasks(assignments: Assignments) -> list[AssignedTask]:
+    tasks = assignments.tasks.values()
+    return [task for task in tasks if is_proxy(task.service_name, task.container)]

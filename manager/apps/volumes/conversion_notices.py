@@ -1,0 +1,213 @@
+"""Notices and risks about how a project's bind mounts are converted. Pure."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
+from manager.apps.specs.mount_summary import PathLine, merged_lines
+from manager.apps.volumes.bind_contents import Root
+from manager.apps.volumes.bind_mounts import BindMounts, Images
+from manager.apps.volumes.seed_states import VolumeState
+from manager.apps.volumes.writable_bind_advice import WritableBindAdvice, is_data_file
+from manager.view import View
+from shoal.model.apps.project_binds import Content, PathKind, is_data_image
+from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
+from shoal.model.apps.versions import short_name
+from shoal.model.apps.warnings import warning_notices
+from shoal.model.defaults import is_global, mounts_in
+from shoal.model.formats.units import format_size
+from shoal.model.formats.wording import counted, first_names
+from shoal.model.shoal_labels import PIN_VOLUMES, is_on
+from shoal.model.spec.service import ServiceSpec
+
+_NAMED = 5
+
+
+def path_notices(
+    view: View,
+    app: AppSpec,
+    services: Mapping[str, AppService],
+    mounts: BindMounts,
+    roots: Mapping[str, Root],
+) -> tuple[list[str], list[str]]:
+    """Return one line for each path, and advice: for the deploy, and only for a dry run.
+
+    A deploy gives its advice on a path once, when it creates the volume.
+    """
+    notices, details = merged_lines(
+        line for one in services.values() for line in _bind_lines(view, app, one, mounts, roots)
+    )
+    known = {path for path, root in roots.items() if root.is_known}
+    for lines, paths in ((notices, roots.keys() - known), (details, known)):
+        advice = WritableBindAdvice(services.values(), roots, paths)
+        lines.extend((*advice.notices(), *warning_notices(advice.warnings())))
+    return notices, details
+
+
+def _bind_lines(
+    view: View, app: AppSpec, service: AppService, mounts: BindMounts, roots: Mapping[str, Root]
+) -> Iterator[PathLine]:
+    """Yield a description of each bind of a service."""
+    present = view.service_named(service.spec.name)
+    before = present.spec if present is not None else ServiceSpec()
+    for bind in service.binds:
+        if bind.config:
+            text, is_same = (
+                f"becomes config {bind.config}",
+                _has_config(view, app, before, bind),
+            )
+        else:
+            text = _outcome(service.spec, bind, roots[mounts.layout.root_of(bind.path)])
+            is_same = all(mount in mounts_in(before) for mount in mounts.of(service, bind))
+        yield PathLine(short_name(service.spec), bind.path, f"{bind.path} {text}", not is_same)
+
+
+def _has_config(view: View, app: AppSpec, spec: ServiceSpec, bind: ProjectBind) -> bool:
+    container = spec.task_template.container_spec
+    data = [config.data for config in app.configs if config.name == bind.config]
+    ids = {
+        reference.config_id
+        for reference in (container.configs if container is not None else ())
+        if reference.config_name == bind.config
+    }
+    return any(config.id in ids and config.data in data for config in view.configs())
+
+
+def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
+    if (volume := root.wanted_volume) is None:
+        if root.is_missing:
+            return "does not exist, and becomes an empty read-only directory"
+        return f"becomes part of the version, read-only ({_amount(root.contents)})"
+    if bind.path != root.path:
+        return f"becomes part of volume {volume.name}"
+    if not root.is_writable:
+        why = "has data that the app wrote" if root.keeps_data else "another service uses"
+        return f"stays volume {volume.name}, which {why}; the service stays on its node"
+    is_pinned = not is_global(spec) and is_on(spec.labels, PIN_VOLUMES, default=True)
+    where = "" if is_pinned else ", with a separate copy on each node"
+    return f"becomes volume {volume.name}{where}; {_filling(root)}"
+
+
+def _filling(root: Root) -> str:
+    if root.keeps_data:
+        return "it keeps the app's data, and gets only files that the app has not changed"
+    if any(content.files for content in root.contents):
+        return f"it gets a copy of the project's {_amount(root.contents)}"
+    if (
+        root.local is not None
+        and root.local.kind == PathKind.MISSING
+        and root.images != Images()
+    ):
+        return "it keeps the file from an earlier deploy, which is no longer in the project"
+    return "it starts empty"
+
+
+def _amount(contents: Sequence[Content]) -> str:
+    files = sum(content.files for content in contents)
+    size = format_size(sum(content.size for content in contents))
+    return f"{counted(files, 'file')}, {size}"
+
+
+def silence_notices(root: Root) -> Iterator[str]:
+    if root.volume is not None and root.state.silent and not root.state.is_written:
+        yield (
+            f"{root.path}: {', '.join(root.state.silent)} did not report whether the app has"
+            f" written to volume {root.volume.name}, so it gets only files that Git tracks"
+        )
+
+
+def changed_notices(root: Root) -> Iterator[str]:
+    """For a dry run, list the project files that the app has changed in the volume."""
+    for node, copy in sorted(root.state.copies.items()):
+        if root.volume is not None and copy.changed:
+            names = first_names(copy.changed, _NAMED, copy.changed_count)
+            yield (
+                f"{root.path}: a deploy leaves out the files that the app has changed in volume"
+                f" {root.volume.name} on {node}: {names}"
+            )
+
+
+def left_out_notices(path: str, volume: str, state: VolumeState) -> Iterator[str]:
+    """After a rollout, list the project files that were not copied to the volume."""
+    for node, copy in sorted(state.copies.items()):
+        if copy.left_out:
+            yield (
+                f"{path}: not copied to volume {volume} on {node}, to keep what the app wrote:"
+                f" {first_names(copy.left_out, _NAMED, copy.left_out_count)}"
+            )
+
+
+def root_risks(root: Root) -> Iterator[RiskyChange]:
+    """Yield warnings about unexpected data in the volume that backs a path."""
+    if root.volume is None:
+        return
+    name = root.volume.name
+    if not root.is_known and root.state.is_written:
+        text = (
+            f"{root.path} becomes volume {name}, which exists on"
+            f" {', '.join(sorted(root.state.copies))} with other data. The service gets that"
+            " data, and none of the folder's files that Git does not track. To start from the"
+            " folder, rename it and its bind"
+        )
+        yield service_risk(RiskKind.VOLUME_SHARED, root.service, text)
+    if not root.keeps_data and (text := _untracked_risk(root, name)):
+        yield service_risk(RiskKind.UNTRACKED_FILES, root.service, text)
+
+
+def _untracked_risk(root: Root, volume: str) -> str:
+    """Describe how the deploy changes untracked files in a volume without app data."""
+    untracked, earlier = root.untracked, (root.current or Images()).untracked
+    has_untracked = any(len(copy.applied) > 1 for copy in root.state.copies.values())
+    if untracked is not None and root.state.has_applied(untracked.digest):
+        return ""
+    if untracked is None or not untracked.files:
+        # Nodes keep the files of a data image in this case.
+        if not has_untracked or root.images == root.current or is_data_image(earlier):
+            return ""
+        is_file = root.wanted_volume is not None and root.wanted_volume.is_file
+        if is_file and root.tracked and root.tracked.files:  # Git now tracks it
+            return ""
+        return (
+            f"an earlier deploy copied untracked files of {root.path} to volume {volume}, and"
+            " this folder has none. The app has not written there, so files that the folder"
+            " lacks are deleted; those that Git now tracks stay. To keep them all, deploy from"
+            " the folder that has them"
+        )
+    if root.state.exists and root.reusable.get(untracked.digest) == earlier:
+        return ""
+    if root.wanted_volume is not None and root.wanted_volume.is_file:
+        effect = "replaces that of an earlier deploy in" if has_untracked else "is copied to"
+        advice = "If the app only reads it, mount it with :ro"
+        if is_data_file(root.path):
+            advice = "Check that it is meant for this cluster, not only for development"
+        return (
+            f"Git does not track {root.path} ({format_size(untracked.size)}), and it {effect}"
+            f" volume {volume}. {advice}"
+        )
+    start = f"{root.path} has files that Git does not track ({_amount([untracked])}), and they"
+    if has_untracked:
+        return (
+            f"{start} replace those of an earlier deploy in volume {volume}. To keep those,"
+            " deploy from the folder that has them"
+        )
+    return (
+        f"{start} are copied to volume {volume}. Check that they are meant for this cluster,"
+        " not only for development"
+    )
+
+
+def takeover_risks(
+    view: View, service: AppService, app: AppSpec, former: Mapping[str, str]
+) -> Iterator[RiskyChange]:
+    """Warn when a declared volume reuses the name of a former bind volume.
+
+    `former` maps those volumes to their paths.
+    """
+    present = view.service_named(service.spec.name)
+    before = {mount.source for mount in mounts_in(present.spec)} if present else set()
+    declared = {mount.source for mount in mounts_in(service.spec)} - app.external_volumes
+    for name in sorted((declared & former.keys()) - before):
+        text = (
+            f"volume {name} holds the data that the app wrote to {former[name]}. To start with"
+            " an empty volume, give it another name"
+        )
+        yield service_risk(RiskKind.VOLUME_SHARED, service.spec, text)

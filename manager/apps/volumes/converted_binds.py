@@ -1,0 +1,26 @@
+"""What the binds of a project add to its deploy. Pure."""
+
+from collections.abc import Mapping
+
+import msgspec
+
+from shoal.model.apps.bind_records import BindVolume
+from shoal.model.apps.risks import RiskyChange
+
+
+class ConvertedBinds(msgspec.Struct, frozen=True, kw_only=True):
+    """The effects of a project's binds on a deploy, other than their mounts.
+
+    Attributes:
+        volumes: the binds' volumes by path; stored in `AppBinds` together with `admin_images`.
+        not_uploaded: paths whose files the cluster lacks. Allowed only in a plan.
+        released: volumes without app data that no bind needs any more.
+        details: notices that only a dry run shows.
+    """
+
+    volumes: Mapping[str, BindVolume] = msgspec.field(default_factory=dict)
+    admin_images: tuple[str, ...] = ()
+    not_uploaded: tuple[str, ...] = ()
+    released: frozenset[str] = frozenset()
+    details: tuple[str, ...] = ()
+    risks: tuple[RiskyChange, ...] = ()

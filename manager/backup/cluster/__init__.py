@@ -1,0 +1,1 @@
+"""Backups of the cluster: one file with the managers' store."""

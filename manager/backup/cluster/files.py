@@ -1,0 +1,90 @@
+"""Creates backup files and prunes old scheduled ones at their destination."""
+
+from collections.abc import AsyncIterator, Container
+from datetime import datetime
+
+import msgspec
+import structlog
+
+from manager.backup.cluster.snapshot import take_snapshot
+from manager.backup.storage.places import OpenStorage
+from manager.store.encryption import Sealer
+from manager.store.kv import KV
+from shoal.common.backup.encryption import encrypt
+from shoal.common.backup.file_names import file_name, prefix_of, times_of
+from shoal.common.backup.storage import Storage, open_storage
+from shoal.common.clock import Clock
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import BackupSchedule, Credentials
+from shoal.model.errors import FailedPrecondition
+from shoal.model.ids import ClusterID
+
+_log = structlog.get_logger(__name__)
+
+
+class BackupFiles:
+    """Backups of one cluster's store."""
+
+    def __init__(
+        self,
+        kv: KV,
+        data_key: bytes,
+        cluster: ClusterID,
+        clock: Clock,
+        opener: OpenStorage = open_storage,
+    ) -> None:
+        self._kv = kv
+        self._data_key = data_key
+        self._cluster = cluster
+        self._open = opener
+        self._clock = clock
+
+    def content(self, passphrase: str) -> AsyncIterator[bytes]:
+        return encrypt(take_snapshot(self._kv, self._data_key, self._clock.now()), passphrase)
+
+    async def save(
+        self,
+        schedule: BackupSchedule,
+        restored_at: datetime | None,
+        wanted: Container[str] = (),
+    ) -> str:
+        """Write a backup, then delete this cluster's oldest ones; return its location.
+
+        Files from before a restore or take-over are kept: the operator may want another one.
+        So are the `wanted` ones.
+        """
+        opened = Sealer(self._data_key).open(schedule.sealed, schedule.id)
+        credentials = msgspec.json.decode(opened, type=Credentials)
+        destination = schedule.spec.destination
+        name = self._name(self._clock.now())
+        async with self._open(destination, credentials, self._clock) as storage:
+            await storage.write(name, self.content(credentials.passphrase))
+            others = set(map(self._name, await self._times(storage))) - {name}
+            for old in sorted(others, reverse=True)[schedule.spec.keep - 1 :]:
+                is_own = restored_at is None or old >= self._name(restored_at)
+                if is_own and old not in wanted:
+                    await _delete_if_allowed(storage, old)
+        return f"{destination.location.rstrip('/')}/{name}"
+
+    async def times_at(self, source: BackupSource) -> list[datetime]:
+        async with self._open(source.destination, source.credentials, self._clock) as storage:
+            try:
+                return await self._times(storage)
+            except FailedPrecondition as error:
+                if isinstance(error.__cause__, FileNotFoundError):  # made with its first file
+                    return []
+                raise
+
+    async def _times(self, storage: Storage) -> list[datetime]:
+        return times_of(self._cluster, await storage.names(prefix_of(self._cluster)))
+
+    def _name(self, taken_at: datetime) -> str:
+        return file_name(self._cluster, taken_at)
+
+
+async def _delete_if_allowed(storage: Storage, name: str) -> None:
+    """Delete an old backup, only logging a refusal such as an object lock."""
+    try:
+        await storage.delete(name)
+    except FailedPrecondition as error:
+        _log.warning("old backup not deleted", name=name, reason=str(error))

@@ -1,0 +1,1 @@
+"""Restores the managers' store from a backup file, before the manager serves."""

@@ -1,0 +1,1 @@
+"""Brings back the apps of a cluster that was created from a backup, on new nodes."""

@@ -1,0 +1,19 @@
+"""Reads and changes a recreated cluster's `RecreationProgress`. Pure."""
+
+from collections.abc import Iterator
+
+from manager.store.keyed_changes import put
+from manager.view import View
+from shoal.model.changes import Change
+from shoal.model.recreation import RECREATED, RecreationProgress
+
+
+def progress_in(view: View) -> RecreationProgress:
+    """The record is stored only once it has content."""
+    stored = view.keyed(RecreationProgress, RECREATED)
+    return stored or RecreationProgress(id=RecreationProgress.id_for(RECREATED))
+
+
+def noting(view: View, progress: RecreationProgress) -> Iterator[Change]:
+    if progress != progress_in(view):
+        yield put(view, progress)

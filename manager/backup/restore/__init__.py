@@ -1,1 +1,0 @@
-"""`shoal restore`: rebuilds a cluster from a backup and the tasks still running."""

@@ -1,0 +1,1 @@
+"""What users set: the backup schedule, its destination and its passphrase."""

@@ -1,0 +1,156 @@
+"""Sets, removes and triggers the backup schedule."""
+
+from datetime import datetime
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.backup.cluster.requested_files import requesting
+from manager.backup.take_over import check_not_paused, noting_places, paused_place
+from manager.backup.volumes.selection import deselecting, requesting_all
+from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
+from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
+from manager.view import View
+from shoal.model.api.schedule_changes import DEFAULT_KEEP, ScheduleChange
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import (
+    SCHEDULED,
+    BackupSchedule,
+    Credentials,
+    Destination,
+    ScheduleRequest,
+    ScheduleSpec,
+)
+from shoal.model.changes import Delete, Group, Update
+from shoal.model.errors import InvalidArgument, NotFound
+from shoal.model.take_over import PENDING, PendingTakeOver, TakenOver
+
+MAX_KEPT = 10_000
+NO_SCHEDULE = (
+    "there is no backup schedule: set one with `shoal backup schedule WHEN --to PLACE`"
+)
+_MAX_REQUEST_BYTES = 512 << 10
+
+
+def set_schedule(view: View, request: ScheduleRequest, sealer: Sealer, now: datetime) -> Group:
+    """Store a schedule. The first backup is due now, to reveal a bad destination."""
+    check_request(request, now)
+    identity = BackupSchedule.id_for(SCHEDULED)
+    sealed = sealer.seal(msgspec.json.encode(request.credentials), identity)
+    schedule = BackupSchedule(
+        id=identity,
+        created_at=now,
+        updated_at=now,
+        spec=request.spec,
+        sealed=sealed,
+        due_at=now,
+    )
+    return Group((put(view, schedule), *requesting_all(view, now)), "schedule set")
+
+
+def merged(view: View, stored: BackupSource | None, change: ScheduleChange) -> ScheduleRequest:
+    """Complete a change with the stored schedule, whose place and keys are `stored`."""
+    before = view.keyed(BackupSchedule, SCHEDULED)
+    if before is None or stored is None:
+        if change.cron is None or change.destination is None:
+            raise NotFound(NO_SCHEDULE)
+        spec = ScheduleSpec(cron=change.cron, destination=change.destination, keep=DEFAULT_KEEP)
+        credentials = change.credentials
+    else:
+        access = _access(stored, change)
+        cron = before.spec.cron if change.cron is None else change.cron
+        spec = replace(before.spec, cron=cron, destination=access.destination)
+        credentials = access.credentials
+    if change.keep is not None:
+        spec = replace(spec, keep=change.keep)
+    return ScheduleRequest(spec=spec, credentials=credentials)
+
+
+def _access(stored: BackupSource, change: ScheduleChange) -> BackupSource:
+    """Return the place and its keys. The stored S3 keys never go to another place."""
+    old, new, given = stored.destination, change.destination, change.credentials
+    new = new or old
+    is_same_place = new.location.rstrip("/") == old.location.rstrip("/") and (
+        new.endpoint.rstrip("/") in ("", old.endpoint.rstrip("/"))
+    )
+    passphrase = given.passphrase or stored.credentials.passphrase
+    if is_same_place and not (given.access_key or given.secret_key):
+        new = replace(old, region=new.region or old.region, ca=new.ca or old.ca)
+        given = stored.credentials
+    return BackupSource(destination=new, credentials=replace(given, passphrase=passphrase))
+
+
+def retime(view: View, spec: ScheduleSpec, now: datetime) -> Group:
+    """Change the time and the number of files to keep. A change is backed up at once."""
+    if (before := view.keyed(BackupSchedule, SCHEDULED)) is None:
+        raise NotFound(NO_SCHEDULE)
+    spec = replace(before.spec, cron=spec.cron, keep=spec.keep)
+    due = before.due_at if spec == before.spec else min(before.due_at, now)
+    changed = replace(before, spec=spec, due_at=due, updated_at=now)
+    return Group((Update(changed),), "schedule changed")
+
+
+def remove_schedule(view: View) -> Group:
+    records = view.all_keyed(BackupSchedule)
+    return Group(
+        (*map(Delete, records), *deselecting(view), *noting_places(view, None)),
+        "schedule removed",
+    )
+
+
+def run_now(view: View, now: datetime) -> Group:
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
+    if schedule is None:
+        raise NotFound(NO_SCHEDULE)
+    check_not_paused(view)
+    due = replace(schedule, due_at=min(schedule.due_at, now), error="")
+    return Group(
+        (Update(due), requesting(view), *requesting_all(view, now)), "backup requested"
+    )
+
+
+def taking_over(view: View, now: datetime) -> Group:
+    """End the pause of a cluster from a backup. Paused backups are due now, and not overdue."""
+    if (pending := view.keyed(PendingTakeOver, PENDING)) is None:
+        return Group((), "taken over")
+    changes = [
+        Delete(pending),
+        put(view, TakenOver(id=TakenOver.id_for(SCHEDULED), created_at=now)),
+    ]
+    schedule = view.keyed(BackupSchedule, SCHEDULED)
+    if schedule is not None and paused_place(view) is not None:
+        changes.append(Update(replace(schedule, due_at=now, updated_at=now, error="")))
+        changes += requesting_all(view, now)
+    return Group(tuple(changes), "taken over")
+
+
+def check_passphrase(credentials: Credentials) -> None:
+    if not credentials.passphrase:
+        raise InvalidArgument("a backup needs a passphrase", field="Passphrase")
+
+
+def check_request(request: ScheduleRequest, now: datetime) -> None:
+    spec = request.spec
+    if len(msgspec.json.encode(request)) > _MAX_REQUEST_BYTES:
+        raise InvalidArgument(f"a schedule has {_MAX_REQUEST_BYTES} bytes at most")
+    if why := why_no_schedule(spec.cron, now):
+        raise InvalidArgument(why, field="Spec.Cron")
+    if not 1 <= spec.keep <= MAX_KEPT:
+        raise InvalidArgument(
+            f"keep 1 to {MAX_KEPT} backups, not {spec.keep}", field="Spec.Keep"
+        )
+    check_destination(spec.destination, request.credentials)
+
+
+def check_destination(destination: Destination, credentials: Credentials) -> None:
+    from shoal.common.backup import s3  # imported late, with its XML parser
+
+    check_passphrase(credentials)
+    if s3.is_url(location := destination.location):
+        s3.check_settings(destination, credentials)
+    elif not location.startswith("/") or not location.isprintable():
+        raise InvalidArgument(
+            f"{location!r} is neither an absolute path on the managers nor s3://BUCKET/PATH",
+            field="Spec.Destination.Location",
+        )

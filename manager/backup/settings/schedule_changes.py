@@ -1,0 +1,160 @@
+"""Stores a backup schedule, and keeps the repositories' keys in step with its passphrase."""
+
+from collections.abc import Awaitable, Callable, Sequence
+from datetime import datetime
+
+from manager.backup import take_over
+from manager.backup.settings import schedule
+from manager.backup.storage import passphrases
+from manager.backup.storage.passphrase_notes import old_passphrases, revocation_notes
+from manager.backup.storage_names import storage_name
+from manager.backup.volumes.selection import protection_changed
+from manager.backup.volumes.storages import OpenVolumes, Storages
+from manager.control.operations import Operations
+from shoal.common.clock import Clock
+from shoal.model.api.schedule_changes import ScheduleChange
+from shoal.model.api.volume_backups import BackupSource
+from shoal.model.backup import ScheduleRequest
+from shoal.model.backup_passphrases import REVOKE_COMMAND, FormerSchedule, OldPassphrase
+from shoal.model.changes import Delete, Group
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.image_backups import ImageBackup
+from shoal.model.take_over import PendingTakeOver
+from shoal.model.volume_backups import VolumeSchedule
+
+TimesAt = Callable[[BackupSource], Awaitable[Sequence[datetime]]]
+"""Returns the times of the cluster's backup files at a place."""
+
+
+class ScheduleChanges:
+    """Changes that can be interrupted at any point.
+
+    A new key is added before the schedule is stored, and an old one is noted until it is
+    deleted. So the schedule's passphrase always works, and no key is forgotten.
+    """
+
+    def __init__(
+        self, operations: Operations, clock: Clock, open_storage: OpenVolumes, times_at: TimesAt
+    ) -> None:
+        self._times_at = times_at
+        self._view = operations.memory
+        self._sealer = operations.sealer
+        self._writer = operations.writer
+        self._now = clock.now
+        self._storages = Storages(self._view, self._sealer, open_storage)
+
+    def request_for(self, change: ScheduleChange) -> ScheduleRequest:
+        """Return the whole schedule after a change; raise if it is not valid."""
+        request = schedule.merged(self._view, self._storages.scheduled(), change)
+        schedule.check_request(request, self._now())
+        return request
+
+    def risk_of(self, request: ScheduleRequest) -> str:
+        return passphrases.risk_of(self._replaced_by(_source(request)), _source(request))
+
+    def _replaced_by(self, new: BackupSource) -> BackupSource | None:
+        """Return the schedule; without one, that which was turned off at the same place."""
+        present = self._storages.scheduled()
+        return present or passphrases.former_at(self._view, self._sealer, new.destination)
+
+    async def remove(self) -> None:
+        """Remove the schedule. Its passphrases are kept for the next one."""
+
+        def decide() -> Group:
+            group, present = schedule.remove_schedule(self._view), self._storages.scheduled()
+            kept = passphrases.turning_off(self._view, self._sealer, present)
+            return Group((*group.changes, *kept), group.reason)
+
+        await self._write(decide)
+
+    async def signs_of_old_cluster(self, pending: PendingTakeOver) -> list[str]:
+        """Return warnings if the schedule's place has later backups than the restored one."""
+        if (source := self._storages.scheduled()) is None:
+            return []
+        place = source.destination.location
+        try:
+            return take_over.newer_backups(pending, place, await self._times_at(source))
+        except ClusterError as error:
+            return [f"it is not known whether the old cluster still writes to {place}: {error}"]
+
+    async def set(self, request: ScheduleRequest) -> None:
+        """Store a schedule. The passphrase that it replaces still opens what it did."""
+        view, new = self._view, _source(request)
+        if self._storages.scheduled() is None:
+            await self._add_to_former_repositories(new)
+        elif any((view.all_keyed(VolumeSchedule), view.all_keyed(ImageBackup))):
+            await self._storages.add_passphrase(new)
+
+        unused = new.destination if await self._is_unused(new) else None
+
+        def decide() -> Group:
+            old, now = self._replaced_by(new), self._now()
+            group = schedule.set_schedule(view, request, self._sealer, now)
+            noted = passphrases.remembering(view, self._sealer, old, new, now)
+            places = take_over.noting_places(view, unused)
+            former = map(Delete, view.all_keyed(FormerSchedule))
+            return Group((*group.changes, *noted, *places, *former), group.reason)
+
+        await self._write(decide)
+        await self._revoke(passphrases.surplus(view))
+
+    async def _add_to_former_repositories(self, new: BackupSource) -> None:
+        if (old := self._replaced_by(new)) is not None and passphrases.risk_of(old, new):
+            async with self._storages.open(new) as repositories:
+                await repositories.add_passphrase(old.credentials.passphrase)
+
+    async def _is_unused(self, new: BackupSource) -> bool:
+        """Whether a cluster that awaits the take-over may have this place for itself.
+
+        The files decide, because the old cluster's place may have several names.
+        """
+        present = take_over.paused_place(self._view)
+        if present is not None and storage_name(present) == storage_name(new.destination):
+            return False
+        is_open = take_over.is_read_only(self._view, new.destination)
+        return is_open and not await self._times_at(new)
+
+    async def confirm(self, passphrase: str) -> list[str]:
+        """Revoke the old passphrases after a confirmed change; return notes."""
+        try:
+            return await self.revoke_all(passphrase)
+        except ClusterError as error:
+            raise FailedPrecondition(
+                f"the new passphrase is set, but the old one is not revoked: {error}. Try again"
+                f" with `{REVOKE_COMMAND}`"
+            ) from error
+
+    async def revoke_all(self, passphrase: str) -> list[str]:
+        """Revoke the old passphrases for somebody who knows the present one; return notes."""
+        if (present := self._storages.scheduled()) is None:
+            raise NotFound(schedule.NO_SCHEDULE)
+        if not passphrases.is_same(passphrase, present.credentials.passphrase):
+            raise FailedPrecondition(
+                "this is not the schedule's present passphrase, so nothing was revoked. To make"
+                " it that, run `shoal backup schedule --update-passphrase`"
+            )
+        await self._revoke(olds := old_passphrases(self._view))
+        return revocation_notes(olds, storage_name(present.destination))
+
+    async def _revoke(self, olds: Sequence[OldPassphrase]) -> None:
+        if not olds or (present := self._storages.scheduled()) is None:
+            return
+        storage = storage_name(present.destination)
+        if here := [old for old in olds if old.storage == storage]:
+            await self._storages.revoke(
+                [passphrases.unsealed(self._sealer, old) for old in here]
+            )
+
+        def decide() -> Group:
+            view, now = self._view, self._now()
+            forgotten = passphrases.forgetting(view, olds, now)
+            return Group((*forgotten, *protection_changed(view, now)), "revoked")
+
+        await self._write(decide)
+
+    async def _write(self, decide: Callable[[], Group]) -> None:
+        await self._writer.write(lambda: (decide(), None))
+
+
+def _source(request: ScheduleRequest) -> BackupSource:
+    return BackupSource(destination=request.spec.destination, credentials=request.credentials)

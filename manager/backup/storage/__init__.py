@@ -1,0 +1,1 @@
+"""Where backups are kept: places, restic repositories and their passphrases."""

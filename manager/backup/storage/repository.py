@@ -1,0 +1,292 @@
+"""One restic repository: keys, access for nodes, retention and verification."""
+
+import asyncio
+import hashlib
+import hmac
+from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
+from contextlib import asynccontextmanager
+from datetime import timedelta
+from pathlib import Path
+
+import msgspec
+from msgspec.structs import replace
+
+from manager.agents.agent_http import agent_client
+from manager.agents.connector import AgentConnector
+from manager.backup.storage.repository_files import (
+    CONFIG,
+    DATA,
+    INDEX,
+    KEYS,
+    LOCKS,
+    NODE_USER,
+    SHORT_ID,
+    SNAPSHOTS,
+    RepositoryFiles,
+)
+from manager.backup.storage.repository_server import Permission, RepositoryServer
+from manager.backup.storage.repository_tunnel import Tunnel
+from shoal.common.backup.restic import (
+    Restic,
+    ResticError,
+    Snapshot,
+    loopback_url,
+    tag_arguments,
+)
+from shoal.common.linux.process_memory import bulk_transfer
+from shoal.common.random_values import new_hex_id
+from shoal.model.api.repositories import RepositoryAccess
+from shoal.model.errors import (
+    ClusterError,
+    Conflict,
+    FailedPrecondition,
+    InvalidArgument,
+    first_of,
+)
+from shoal.model.ids import NodeID
+
+VERIFICATION_PARTS = 7
+VERIFY_EVERY = timedelta(hours=23)
+"""Less than a day, so that each backup of a daily schedule is followed by one."""
+
+
+class WrongPassphrase(FailedPrecondition):
+    """No key of a repository matches the passphrase."""
+
+
+class RepositoryDamaged(FailedPrecondition):
+    """A repository has lost data, unlike one that only cannot be reached."""
+
+
+class _MasterKey(msgspec.Struct, frozen=True):
+    encrypt: str
+
+
+class _Key(msgspec.Struct, frozen=True):
+    id: str
+    current: bool
+
+
+class Repository:
+    """A repository, opened by `Repositories`. `location` is its path or URL, for messages."""
+
+    def __init__(
+        self, files: RepositoryFiles, location: str, passphrase: str, state: Path
+    ) -> None:
+        self._files = files
+        self.location = location
+        self._passphrase = passphrase
+        self._state = state
+        self._node_key = ""
+
+    async def exists(self) -> bool:
+        """Whether it was created. Raises if it has lost its config or its keys."""
+        if await self._files.size(CONFIG) is not None:
+            return True
+        for kind in (SNAPSHOTS, INDEX, DATA):
+            if await self._files.sizes(kind):
+                raise RepositoryDamaged(
+                    f"the repository {self.location} is damaged: its file `config` is missing."
+                    " Put that file back, or move the folder away to start a new history"
+                )
+        return False
+
+    async def create(self) -> None:
+        """Initialize a repository that does not exist."""
+        for key in await self._files.sizes(KEYS):  # of an interrupted attempt
+            await self._files.delete(KEYS, key)
+        async with self._restic(Permission.CREATE) as restic:
+            await restic.run("init", "--repository-version", "2")
+
+    async def node_key(self) -> str:
+        """Return the password of the nodes' key; raise `WrongPassphrase`.
+
+        It is derived from the repository's master key, so it is stored nowhere, says nothing
+        about the passphrase, and survives a change of it.
+        """
+        if not self._node_key:
+            async with self._restic() as restic:
+                printed = await restic.run("cat", "masterkey", "--no-lock", "--quiet")
+            master = msgspec.json.decode(printed[printed.find(b"{") :], type=_MasterKey)
+            digest = hmac.new(master.encrypt.encode(), NODE_USER.encode(), hashlib.sha256)
+            self._node_key = digest.hexdigest()
+        return self._node_key
+
+    async def opens(self) -> bool:
+        """Whether the passphrase opens it."""
+        try:
+            await self.node_key()
+        except WrongPassphrase:
+            return False
+        return True
+
+    async def add_key(self, password: str, user: str = "root") -> None:
+        if password != password.strip():  # restic would trim it
+            raise InvalidArgument(
+                "a new passphrase cannot begin or end with white space", field="Passphrase"
+            )
+
+        async def content() -> AsyncIterator[bytes]:
+            yield password.encode()
+
+        async with self._restic() as restic:
+            await restic.run(
+                *("key", "add", "--user", user, "--host", "shoal"),
+                *("--new-password-file", "/dev/stdin"),
+                stdin=content(),
+            )
+
+    async def delete_own_key(self) -> None:
+        """Delete the key that the passphrase opens."""
+        async with self._restic() as restic:
+            listed = await restic.run("key", "list", "--json", "--no-lock")
+        own = [key.id for key in msgspec.json.decode(listed, type=list[_Key]) if key.current]
+        for name in await self._files.sizes(KEYS):
+            if name.startswith(tuple(own)):
+                await self._files.delete(KEYS, name)
+
+    @asynccontextmanager
+    async def grant(
+        self, agents: AgentConnector, node: NodeID, *, write: bool
+    ) -> AsyncIterator[RepositoryAccess]:
+        """Let a node read this repository, or add to it, during the block.
+
+        An error of the storage cancels the block and is raised instead.
+        """
+        key = await self.node_key()
+        if write:
+            await self._remove_stale_locks()
+        if not await self._files.node_keys():
+            await self.add_key(key, NODE_USER)
+        permission = Permission.APPEND if write else Permission.READ
+        async with self._serving(permission) as (server, port, group):
+            access = RepositoryAccess(
+                tunnel=new_hex_id(), token=server.token, key=key, read_only=not write
+            )
+            tunnel = Tunnel(agent_client(agents, node), access.tunnel, port)
+            running = group.create_task(tunnel.run(), name="repository tunnel")
+            yield access
+            running.cancel()
+
+    async def snapshots(self) -> list[Snapshot]:
+        """Return all snapshots, the oldest first."""
+        async with self._restic() as restic:
+            found = await restic.snapshots()
+        sizes = await self._files.snapshot_sizes()
+        return [replace(s, size=sizes.get(s.id[:SHORT_ID])) for s in found]
+
+    async def add_file(
+        self, name: str, content: AsyncIterable[bytes], tags: Mapping[str, str]
+    ) -> None:
+        """Save a stream as a snapshot of one file. If the stream fails, there is none."""
+        await self._remove_stale_locks()
+        async with self._restic(in_background=True) as restic:
+            await restic.run(
+                *("backup", "--quiet", "--host", "shoal", "--stdin", "--stdin-filename", name),
+                *tag_arguments(tags),
+                stdin=content,
+            )
+
+    @asynccontextmanager
+    async def read_file(
+        self, snapshot: Snapshot, name: str
+    ) -> AsyncIterator[AsyncIterator[bytes]]:
+        """Yield the content of a file that `add_file` has saved."""
+        async with (
+            self._restic() as restic,
+            restic.output("dump", "--no-lock", "--quiet", snapshot.id, f"/{name}") as chunks,
+        ):
+            yield chunks
+
+    async def record_size(self, snapshot_id: str, size: int) -> None:
+        """Note the bytes that a snapshot holds; restic does so only since version 0.17."""
+        await self._files.write_snapshot_size(snapshot_id, size)
+
+    async def size(self) -> int:
+        """Return the bytes that the repository takes in the storage."""
+        return sum((await self._files.all_sizes()).values())
+
+    async def forget(self, snapshots: Iterable[Snapshot]) -> None:
+        """Delete snapshots, such as the `expired` ones. `prune` frees their space."""
+        for snapshot in snapshots:
+            await self._files.delete(SNAPSHOTS, snapshot.id)
+            if snapshot.size is not None:
+                await self._files.delete_snapshot_size(snapshot.id, snapshot.size)
+
+    async def prune(self) -> None:
+        """Delete the data that no snapshot needs. No backup can run meanwhile."""
+        await self._remove_stale_locks()
+        try:
+            await self._prune()
+        except FailedPrecondition:  # repacking needs free space: make some, and try again
+            await self._prune("--max-repack-size=0")
+            await self._prune()
+        if not await self._files.sizes(LOCKS):
+            await self._files.delete_unfinished()
+
+    async def _prune(self, *flags: str) -> None:
+        async with self._restic(in_background=True) as restic:
+            await restic.run("prune", "--quiet", *flags)
+
+    async def verify(self, turn: int) -> None:
+        """Check the structure, and read a part of the data: all of it in successive turns."""
+        await self._remove_stale_locks()
+        part = f"{turn % VERIFICATION_PARTS + 1}/{VERIFICATION_PARTS}"
+        try:
+            async with self._restic(in_background=True) as restic:
+                await restic.run("check", "--quiet", f"--read-data-subset={part}")
+        except ResticError as error:
+            if error.status < 0:  # killed, which says nothing about the data
+                raise
+            raise RepositoryDamaged(
+                f"the repository {self.location} did not pass its check, so some backups may"
+                " not restore, also new ones. Repair it with restic, or move the folder away to"
+                f" start a new history. {error}"
+            ) from error
+
+    async def _remove_stale_locks(self) -> None:
+        """Remove the locks of a manager that was killed; others end with their job."""
+        if await self._files.sizes(LOCKS):
+            async with self._restic() as restic:
+                await restic.run("unlock")
+
+    @asynccontextmanager
+    async def _restic(
+        self, permission: Permission = Permission.MAINTAIN, *, in_background: bool = False
+    ) -> AsyncIterator[Restic]:
+        """Yield restic on this manager, with the passphrase. It is urgent by default."""
+        try:
+            async with self._serving(permission) as (server, port, _):
+                restic = Restic(loopback_url(port, server.token), self._passphrase, self._state)
+                yield restic if in_background else restic.urgent()
+        except ResticError as error:
+            if "wrong password or no key found" in error.output:
+                raise WrongPassphrase(
+                    f"the passphrase does not open the repository {self.location}: use the one"
+                    " that it was created with, add the new one to it with `restic key add`, or"
+                    " choose another destination"
+                ) from error
+            if error.is_locked:
+                raise Conflict(f"{self.location}: {error}") from error
+            raise
+
+    @asynccontextmanager
+    async def _serving(
+        self, permission: Permission
+    ) -> AsyncIterator[tuple[RepositoryServer, int, asyncio.TaskGroup]]:
+        """Yield a server and its port. An error of it, or in the group, cancels the block."""
+        failures = asyncio.Queue[ClusterError]()
+
+        async def raise_failure() -> None:
+            raise await failures.get()
+
+        server = RepositoryServer(self._files, permission, failures.put_nowait)
+        try:
+            async with server.listening() as port, asyncio.TaskGroup() as group:
+                watching = group.create_task(raise_failure(), name="storage errors")
+                with bulk_transfer():
+                    yield server, port, group
+                watching.cancel()
+        except ExceptionGroup as errors:
+            error = first_of(errors)
+            raise error from error.__cause__

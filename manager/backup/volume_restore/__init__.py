@@ -1,0 +1,1 @@
+"""Restores an app's volumes from their snapshots."""

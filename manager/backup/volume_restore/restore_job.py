@@ -1,0 +1,369 @@
+"""Restores an app's volumes: stage all, stop the services, save the present data, swap.
+
+Until the first swap nothing has changed, so a failed or interrupted job loses nothing. A new
+leader runs the job again, with the services still stopped if they had been. Volumes without
+data get no task before they are filled, even if the job fails.
+"""
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AsyncExitStack
+from datetime import timedelta
+from itertools import chain
+
+from msgspec.structs import replace
+
+from manager.backup.storage.repositories import Repositories
+from manager.backup.volume_restore.cautions import cautions
+from manager.backup.volume_restore.failures import awaiting, ending
+from manager.backup.volume_restore.holds import RestoreHolds
+from manager.backup.volume_restore.replication import asks_for_copies, is_labelled, replicate
+from manager.backup.volume_restore.restore_plan import aftermath, is_recreated, undeployed
+from manager.backup.volume_restore.rights import check_unprivileged
+from manager.backup.volume_restore.start_obstacles import missing_images
+from manager.backup.volumes.catalog import run_id, snapshot_tags
+from manager.backup.volumes.coverage import AppVolume
+from manager.backup.volumes.job_tools import JobTools, failure_text
+from manager.backup.volumes.node_jobs import StagedRestore
+from manager.backup.volumes.restore_targets import targets_of
+from manager.backup.volumes.status import knowing_of, record_of
+from manager.backup.volumes.volume_users import services_using
+from manager.control.wait_until import wait_until
+from manager.orchestration.scheduler.volume_advice import is_lost
+from manager.orchestration.scheduler.volume_claims import report_of
+from manager.orchestration.scheduler.volume_holds import users_of
+from manager.store.keyed_changes import put
+from manager.view import is_stopped, primary_of
+from manager.volume_moves import places_of
+from shoal.model.api.volume_backups import WAITING_STEP, BackupSource, RestoreState
+from shoal.model.changes import Change, Update
+from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.formats.wording import first_names
+from shoal.model.ids import NodeID
+from shoal.model.stack_labels import APP_LABEL
+from shoal.model.unfinished_restores import UnfinishedRestore
+from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
+from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, SnapshotContent
+
+DEPLOY_WAIT = timedelta(hours=24)
+_START_WAIT = timedelta(minutes=2)
+_IMAGE_WAIT = timedelta(seconds=30)
+"""A second attempt may find the image, as after a registry's hiccup."""
+_LONGEST_START = timedelta(minutes=30)
+_REPORT_SECONDS = 60.0
+_MAX_STEPS = 200
+_WARNING = "Warning: "
+
+
+class RestoreJob:
+    """Carries out an `AppRestore`, and keeps its record up to date."""
+
+    def __init__(self, tools: JobTools, restore: AppRestore) -> None:
+        self._tools = tools
+        self._view = tools.memory
+        self._restore = restore
+        self._all_holds = RestoreHolds(tools, restore, restore.volumes)
+        self._empty: list[RestoredVolume] = []
+        self._to_replicate: dict[RestoredVolume, Mapping[str, str]] = {}
+
+    async def run(self) -> None:
+        error = ""
+        try:
+            async with asyncio.TaskGroup() as group:
+                renewing = group.create_task(self._all_holds.keep_renewing(), name="holds")
+                await self._reserve_empty_volumes()
+                await self._replace_all()
+                renewing.cancel()
+            for volume, labels in self._to_replicate.items():
+                await self._step(f"Replicating volume {volume.name}")
+                if warning := await replicate(self._tools, volume, labels):
+                    await self._warn((warning,))
+            await self._warn(cautions(self._view, self._restore.volumes))
+            await self._wait_for_services()
+        except Exception as failure:  # noqa: BLE001 - stored for the user
+            error = f"{failure_text(failure).rstrip('.')}. {aftermath(self._restore)}"
+        view, now = self._view, self._tools.clock.now()
+        await self._write(
+            lambda: chain(self._all_holds.releasing(), ending(view, self._restore, error, now)),
+            state=RestoreState.FAILED if error else RestoreState.DONE,
+            error=error,
+            updated_at=now,
+            sealed=b"",
+        )
+
+    async def _write(
+        self, others: Callable[[], Iterator[Change]] = lambda: iter(()), /, **fields: object
+    ) -> None:
+        """Change the record, together with `others`. Stop the job if it was cancelled."""
+
+        def decide() -> list[Change]:
+            stored = self._view.keyed(AppRestore, self._restore.app)
+            if stored is None or stored.run != self._restore.run or stored.has_ended:
+                raise Conflict("the restore was cancelled")
+            return [Update(replace(stored, **fields)), *others()]
+
+        await self._tools.write("restore", decide)
+        self._restore = replace(self._restore, **fields)
+
+    async def _step(self, text: str, **fields: object) -> None:
+        """Record a step. A long restore leaves out those that only show its progress."""
+        steps = self._restore.steps
+        is_kept = len(steps) < _MAX_STEPS or bool(fields)
+        await self._write(steps=(*steps, text) if is_kept else steps, **fields)
+
+    async def _warn(self, warnings: Iterable[str]) -> None:
+        """Record warnings, however many steps there are."""
+        if new := [f"{_WARNING}{warning}" for warning in warnings]:
+            await self._write(steps=(*self._restore.steps, *new))
+
+    def _source(self) -> BackupSource | None:
+        if (destination := self._restore.destination) is None:
+            return None
+        credentials = self._tools.storages.unsealed(self._restore.sealed, self._restore.id)
+        return BackupSource(destination=destination, credentials=credentials)
+
+    async def _reserve_empty_volumes(self) -> None:
+        """Keep tasks off the volumes without data. Those of a lost node wait for it anyway."""
+        view = self._view
+        record = view.keyed(UnfinishedRestore, self._restore.app)
+        awaited = {empty.volume for empty in record.empty} if record is not None else set()
+        empty = [
+            volume
+            for volume in self._restore.pending
+            if volume.name == volume.volume or is_recreated(volume) or volume.volume in awaited
+            if not volume.lost_node and await self._has_no_files(volume)
+        ]
+
+        def reserving() -> Iterator[Change]:
+            self._empty = [v for v in empty if not users_of(view, (v.volume,), v.node_id)]
+            return awaiting(view, self._restore, self._empty)
+
+        await self._write(reserving)
+
+    async def _has_no_files(self, volume: RestoredVolume) -> bool:
+        try:
+            return not (await self._tools.node_volumes.use(*_place(volume))).has_files
+        except ClusterError:  # judge by what is stored; the next request reports the error
+            record = self._view.keyed(UnfinishedRestore, self._restore.app)
+            known = {(e.volume, e.node_id) for e in record.empty} if record else set()
+            is_absent = report_of(self._view, volume.node_id).lacks(volume.volume)
+            return is_absent or (volume.volume, volume.node_id) in known
+
+    async def _replace_all(self) -> None:
+        """Replace all volumes together; before the first deploy, each dump when it can be."""
+        view, restore, cluster = self._view, self._restore, self._view.cluster()
+        if cluster is not None and cluster.forced_at and cluster.forced_at > restore.created_at:
+            # The record may be from a backup of the store, and the restore long finished.
+            raise FailedPrecondition(
+                "the restore was not continued after the cluster's recovery"
+            )
+        if restore.has_stopped or undeployed(view, restore.pending):
+            await RestoreHolds(self._tools, restore, restore.pending).acquire()
+        while pending := self._restore.pending:
+            waiting = undeployed(view, pending)
+            if ready := [volume for volume in pending if volume not in waiting]:
+                await self._write(state=RestoreState.RUNNING)
+                await self._replace(ready)
+            else:
+                await self._wait_for_deploy(waiting)
+
+    async def _replace(self, volumes: Sequence[RestoredVolume]) -> None:
+        tools, holds = self._tools, RestoreHolds(self._tools, self._restore, volumes)
+        await self._check_still_wanted(volumes)
+        async with tools.storages.open(self._source()) as source, AsyncExitStack() as stack:
+            staged = [await self._stage(stack, source, volume) for volume in volumes]
+            await self._check_still_wanted(volumes)
+            if names := self._services(volumes):
+                await self._step(f"Stopping {first_names(names, 10)}", has_stopped=True)
+            await holds.acquire()
+            await holds.wait_until_stopped()
+            await self._save_present_data(volumes)
+            await self._check_still_wanted(volumes)
+            await self._step("Replacing the volumes' data", has_begun_swapping=True)
+            origins = {}
+            for volume, ready in zip(volumes, staged, strict=True):
+                holds.check()
+                await ready.swap()
+                origins[volume] = await tools.node_volumes.origin(*_place(volume))
+            new = [v for v in volumes if v in self._empty or is_labelled(self._view, v)]
+            await self._wait_for_reports(
+                [v for v in new if not primary_of(self._view, v.volume)]
+            )
+            done = (
+                replace(v, is_done=True) if v in volumes else v for v in self._restore.volumes
+            )
+            await self._write(
+                lambda: chain(holds.finishing(), self._recording(origins)),
+                volumes=tuple(done),
+                has_begun_swapping=False,
+            )
+
+    def _services(self, volumes: Sequence[RestoredVolume]) -> list[str]:
+        users = (services_using(self._view, volume.volume) for volume in volumes)
+        services = chain.from_iterable(users)
+        return sorted({s.spec.name for s in services if not is_stopped(self._view, s)})
+
+    async def _wait_for_deploy(self, volumes: Sequence[RestoredVolume]) -> None:
+        """Create the held volumes, so that their first tasks wait on the right nodes."""
+        restore, view = self._restore, self._view
+        named = [volume for volume in restore.volumes if not is_recreated(volume)]
+        for volume in (volume for volume in volumes if volume in named):
+            await self._tools.node_volumes.create(*_place(volume), {APP_LABEL: restore.app})
+        await self._wait_for_reports(named)
+        await self._step(
+            f"{WAITING_STEP} of {restore.app}, because only its database can load"
+            " a dump. Its services will start with the restored data",
+            state=RestoreState.WAITING,
+        )
+        left = (restore.created_at + DEPLOY_WAIT - self._tools.clock.now()).total_seconds()
+        if not await wait_until(
+            view, lambda: undeployed(view, volumes) != volumes, max(left, 0)
+        ):
+            raise FailedPrecondition(
+                f"no service mounted volume {volumes[0].name} within a day"
+            )
+
+    async def _wait_for_reports(self, volumes: Sequence[RestoredVolume]) -> None:
+        """Wait until the scheduler knows the volumes; else it may start with empty ones."""
+        view = self._view
+
+        def are_reported() -> bool:
+            return not any(report_of(view, v.node_id).lacks(v.volume) for v in volumes)
+
+        if not await wait_until(view, are_reported, _REPORT_SECONDS):
+            raise Unavailable(f"node {volumes[0].hostname} does not report its volumes")
+
+    async def _stage(
+        self, stack: AsyncExitStack, source: Repositories, volume: RestoredVolume
+    ) -> StagedRestore:
+        await self._step(f"Reading the backup of {volume.repository} on {volume.hostname}")
+        repository = await source.open(volume.repository)
+        snapshots = {snapshot.id: snapshot for snapshot in await repository.snapshots()}
+        if (snapshot := snapshots.get(volume.snapshot)) is None:
+            raise NotFound(f"the backup of volume {volume.repository} has been deleted")
+        labels = dict(SnapshotContent.of(snapshot.tags).labels)
+        if APP_LABEL in labels or self._restore.app != self._restore.from_app:
+            labels[APP_LABEL] = self._restore.app
+        if asks_for_copies(self._view, volume, labels):
+            use = await self._tools.node_volumes.use(*_place(volume))
+            self._to_replicate |= {} if use.has_files else {volume: labels}
+        staged = await stack.enter_async_context(
+            self._tools.node_jobs.stage_restore(
+                volume.node_id,
+                volume.volume,
+                repository,
+                snapshot.id,
+                snapshot.tags,
+                labels=labels,
+            )
+        )
+        await self._warn(staged.warnings)
+        return staged
+
+    async def _check_still_wanted(self, volumes: Sequence[RestoredVolume]) -> None:
+        """Refuse if a lost node is back with newer data, or a volume's use has changed."""
+        if self._restore.by_deployer:
+            await check_unprivileged(self._view, volumes, self._tools.writer)
+        present = {t.key: t for t in targets_of(self._view, self._restore.app)}
+        for volume in volumes:
+            if volume.lost_node is not None and not is_lost(self._view.node(volume.lost_node)):
+                raise FailedPrecondition(
+                    f"node {volume.lost_hostname} is back with its own volume {volume.name}"
+                )
+            target = present.get(self._target(volume).key)
+            nodes = ("", volume.node_id, volume.lost_node)
+            if target and (target.volume != volume.volume or target.node_id not in nodes):
+                raise Conflict(f"volume {volume.name} has moved to {target.hostname} meanwhile")
+            for user in (await self._tools.node_volumes.use(*_place(volume))).users:
+                if not user.service:  # a hold stops only tasks
+                    raise Conflict(
+                        f"container {user.name} on {volume.hostname} uses volume {volume.name}:"
+                        " stop it first"
+                    )
+
+    def _target(self, volume: RestoredVolume) -> AppVolume:
+        return AppVolume(
+            app=self._restore.app,
+            name=volume.name,
+            copy=volume.copy,
+            volume=volume.volume,
+            node_id=volume.node_id,
+            hostname=volume.hostname,
+        )
+
+    async def _save_present_data(self, volumes: Sequence[RestoredVolume]) -> None:
+        tools, run = self._tools, run_id(self._tools.clock.now(), BEFORE_RESTORE)
+        restore = self._restore
+        if (
+            restore.undo
+            and not restore.has_begun_swapping
+            and restore.pending != [*restore.volumes]
+        ):
+            run = restore.undo  # that of the volumes which did not have to wait for a deploy
+        volumes = () if restore.skip_backup else volumes
+        filled = [v for v in volumes if (await tools.node_volumes.use(*_place(v))).has_files]
+        if not filled:
+            return
+        own = None if tools.storages.scheduled() is not None else self._source()
+        try:
+            async with tools.storages.open(own) as repositories:
+                for volume in filled:
+                    await self._step(f"Backing up the present data of {volume.name}")
+                    tags = snapshot_tags(
+                        self._target(volume), tools.cluster_id, run, BEFORE_RESTORE
+                    )
+                    repository = await repositories.open_or_create(volume.name)
+                    await tools.node_jobs.back_up(
+                        volume.node_id, volume.volume, repository, tags, as_files=True
+                    )
+        except ClusterError as error:
+            raise FailedPrecondition(
+                f"the present data could not be backed up (--no-backup skips that, and loses"
+                f" the data): {error}"
+            ) from error
+        if not (self._restore.undo and self._restore.has_begun_swapping):  # else it is older
+            await self._write(undo=run)
+
+    def _recording(self, origins: Mapping[RestoredVolume, VolumeOrigin]) -> Iterator[Change]:
+        now = self._tools.clock.now()
+        for volume, origin in origins.items():
+            record = record_of(self._view, self._target(volume).key, now)
+            record = knowing_of(self._view, record, self._restore, volume)
+            record = replace(record, origin=origin, is_restored=True, ended_at=now)
+            yield put(self._view, replace(record, error="", failures=0, is_paused=False))
+
+    async def _wait_for_services(self) -> None:
+        if not (names := self._services(self._restore.volumes)):
+            if not self._view.services_of_app(self._restore.app):
+                await self._wait_for_reports(self._restore.volumes)
+            return
+        await self._step(f"Starting {first_names(names, 10)}")
+        began, lacking_since = self._tools.clock.now(), None
+        while True:
+            await asyncio.sleep(0.5)  # the stopped tasks' replacements come a moment later
+            late = [
+                place
+                for volume in self._restore.volumes
+                for place in places_of(self._view, volume.volume)
+                if place.node_id == volume.node_id and place.waiting
+            ]
+            if not late:
+                return
+            now = self._tools.clock.now()
+            if missing := await self._report_missing_images():
+                lacking_since = lacking_since or now
+                if now - lacking_since > _IMAGE_WAIT and not late[0].is_starting:
+                    raise FailedPrecondition(missing[0])
+            limit = _LONGEST_START if late[0].is_starting else _START_WAIT
+            if now - began > limit:
+                raise Unavailable(f"a service does not start: {late[0].waiting[0]}")
+
+    async def _report_missing_images(self) -> list[str]:
+        restore = self._restore
+        missing = list(missing_images(self._view, restore.volumes, restore.created_at))
+        await self._warn(text for text in missing if f"{_WARNING}{text}" not in restore.steps)
+        return missing
+
+
+def _place(volume: RestoredVolume) -> tuple[NodeID, str, str]:
+    return volume.node_id, volume.hostname, volume.volume

@@ -1,0 +1,121 @@
+"""`shoal app restore --deploy`: brings back an app that the cluster lacks."""
+
+import argparse
+import os
+from shlex import join
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from shoal.cli.apps.display import open_display, say
+from shoal.cli.apps.report import report
+from shoal.cli.apps.rollout import RolloutClient
+from shoal.cli.backup.app_backups import named_app
+from shoal.cli.backup.restore_progress import (
+    follow_restore,
+    is_confirmed,
+    next_status,
+    print_undo,
+)
+from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.waiting import Reminder, patiently
+from shoal.common.aio.polling import Pace
+from shoal.common.error_text import printable
+from shoal.model.api.apps import Verdict
+from shoal.model.api.definition_restore import (
+    DefinitionDeploy,
+    DefinitionRestorePlan,
+    DefinitionRestoreRequest,
+)
+from shoal.model.api.shoal_routes import (
+    DEFINITION_RESTORE_DEPLOY,
+    DEFINITION_RESTORE_FOLLOW,
+    DEFINITION_RESTORE_PLAN,
+    DEFINITION_RESTORE_VOLUMES,
+)
+from shoal.model.api.volume_backups import RestoreState, RestoreStatus
+from shoal.model.errors import FailedPrecondition, PermissionDenied
+
+
+class _NoBody(Struct):
+    """The body of a request that needs none."""
+
+
+async def recover(client: Client, arguments: argparse.Namespace) -> int:
+    app, request = await named_app(client, arguments), arguments.request
+    plan = await _plan(client, app, request)
+    if not await is_confirmed(arguments, app, request.at, plan.effects):
+        return 0
+    request = replace(
+        request,
+        cluster=plan.cluster,
+        definition=plan.definition,
+        snapshots=tuple(volume.snapshot for volume in plan.volumes),
+        confirmed=tuple(risk.message for risk in plan.risks),
+        request_id=os.urandom(12).hex(),
+    )
+    status = None
+    if plan.volumes:
+        path = DEFINITION_RESTORE_VOLUMES.path(app=app)
+        begun = await client.call("POST", path, RestoreStatus, body=request)
+        try:
+            status = await follow_restore(client, begun, will_deploy=True)
+        except FailedPrecondition as error:
+            raise FailedPrecondition(
+                f"{error}\n{app} was not deployed: fix the cause, and repeat this command."
+            ) from error
+    print("Fetching the definition and the images", flush=True)
+    path = DEFINITION_RESTORE_DEPLOY.path(app=app)
+    deploy = await patiently(lambda: client.call("POST", path, DefinitionDeploy, body=request))
+    rollout = RolloutClient(client, app, yes=True)
+    rollout.has_begun = True
+    if await report(rollout, _roll_out(rollout)):
+        jobs = ", and starts its cron jobs" if deploy.stopped else ""
+        say(
+            f"{app} is not restored yet: see `shoal status`. Once the cause is fixed, `shoal"
+            f" rollback {app} {deploy.version}` deploys it again{jobs}. To start over, as with"
+            f" another backup, run `shoal rm {app}` and repeat this command; that deletes what"
+            " the app has written since."
+        )
+        return 1
+    if status is not None:
+        status = await _finished(client, status)
+    print(f"Restored {app}.")
+    if deploy.stopped:
+        start = join(("shoal", "app", "start", *(f"{app}/{key}" for key in deploy.stopped)))
+        print(printable(f"Once the original no longer runs, start the cron jobs: {start}"))
+    if status is not None:
+        print_undo(status, arguments.place)
+    return 0
+
+
+async def _plan(
+    client: Client, app: str, request: DefinitionRestoreRequest
+) -> DefinitionRestorePlan:
+    try:
+        path = DEFINITION_RESTORE_PLAN.path(app=app)
+        return await client.call("POST", path, DefinitionRestorePlan, body=request)
+    except UnknownRoute as error:
+        raise FailedPrecondition(f"--deploy needs Shoal 0.4: upgrade {client.url}") from error
+    except PermissionDenied as error:
+        raise PermissionDenied(
+            f"{error}. Only an admin may use --deploy; without it, a deployer restores volumes"
+        ) from error
+
+
+async def _roll_out(rollout: RolloutClient) -> Verdict:
+    with open_display(f"Deploying {rollout.app}", "auto") as display:
+        verdict = await rollout.follow(DEFINITION_RESTORE_FOLLOW, _NoBody(), display)
+        return await rollout.verified(verdict, display)
+
+
+async def _finished(client: Client, status: RestoreStatus) -> RestoreStatus:
+    """Wait for the volumes that needed their services, and print the warnings about them."""
+    shown, pace, reminder = len(status.steps), Pace(), Reminder()
+    while status.state is not RestoreState.DONE:
+        reminder.say_if_due(f"Still restoring {status.app}")
+        status = await next_status(client, status, pace)
+    for step in status.steps[shown:]:
+        if step.startswith("Warning"):
+            print(printable(step))
+    return status
