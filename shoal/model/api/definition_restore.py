@@ -5,6 +5,7 @@
     POST /shoal/v1/apps/APP/recovery/deploy   DefinitionRestoreRequest -> DefinitionDeploy
     POST /shoal/v1/apps/APP/recovery/follow   lines of DeployEvent, of the app's last rollout
 
+`plan` changes nothing.
 A client sends them in this order. It leaves out `volumes` if the plan has none, and otherwise
 sends `deploy` once that restore is `waiting` or `done`. No response has a value or a secret.
 """
