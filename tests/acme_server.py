@@ -11,7 +11,7 @@ from manager.ca.authority import IngressAuthority
 from shoal.common.clock import SystemClock
 from shoal.common.outbound.http_client import public_tls_context
 from shoal.common.pki.certificates import new_key_pem
-from tests.e2e.cluster import eventually
+from tests.polling import eventually
 from tests.tools import tool
 
 ACCOUNTS, ORDERS, ISSUED = "accounts in memory", "Added order", "Issued certificate"

@@ -23,8 +23,8 @@ from typing import Any
 from typing_extensions import override
 
 from agent.network.netns import in_namespace
-from tests.e2e.cluster import eventually
 from tests.loopback import free_port
+from tests.polling import eventually
 from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 

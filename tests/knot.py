@@ -15,7 +15,7 @@ import dns.tsigkeyring
 import dns.update
 import dns.zone
 
-from tests.e2e.cluster import eventually
+from tests.polling import eventually
 from tests.tools import tool
 
 ZONE, PORT = "example.com", 15353

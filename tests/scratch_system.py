@@ -17,7 +17,7 @@ from typing_extensions import override
 
 from agent.network.netns import in_namespace
 from shoal.cli.sandbox import cgroups
-from tests.e2e.cluster import eventually
+from tests.polling import eventually
 
 _NAMESPACES = ("--mount", "--uts", "--ipc", "--pid", "--cgroup")
 _ENVIRONMENT = {

@@ -16,8 +16,9 @@ from typing import Any
 from scripts.benchmarks.host import TIMEOUT
 from shoal.common.clock import SystemClock
 from shoal.model.git.reviews import DEFAULT_LIMIT
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.git_app import GitApp, new_cluster, project
+from tests.polling import eventually
 
 _CLEANUP_SECONDS = 60
 _LOGS = ("audit/", "shoal/mutation/", "timeline/")

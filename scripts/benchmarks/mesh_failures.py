@@ -13,10 +13,10 @@ from scripts.benchmarks.failover import leader_name, node_events, summary
 from scripts.benchmarks.host import Host, wait_until
 from scripts.benchmarks.link_delay import delayed_links, require_wirefilter
 from scripts.benchmarks.mesh_probe import Pair, probing
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_capture import without_power
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.mesh_network import change_public_address
+from tests.polling import eventually
 
 _OBSERVED_SECONDS = 12
 """How long a failure lasts; a node is marked as down well within that time."""

@@ -18,8 +18,9 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from tests.cpu_quota import cpu_quota
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.git_app import GitApp, new_cluster, project
+from tests.polling import eventually
 
 _COMMAND_SECONDS = 600
 _TIMELINE = "/shoal/v1/timeline?kind=node&limit=1000"

@@ -32,9 +32,10 @@ from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.clock import SystemClock
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e import debian_image
-from tests.e2e.cluster import Cluster, build_images, container_of, eventually
+from tests.e2e.cluster import Cluster, build_images, container_of
 from tests.faults.volume_ledger import Ledger, missing_commits
 from tests.faults.volume_trial import WRITER, create_database
+from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
 Figures = dict[str, Any]

@@ -19,10 +19,10 @@ from typing import Any, BinaryIO, NamedTuple
 
 from scripts.benchmarks.host import MEGABYTE, peak_megabytes
 from tests.e2e.backup_client import PASSPHRASE
-from tests.e2e.cluster import eventually
 from tests.e2e.database_images import MARIADB, POSTGRES
 from tests.e2e.ssh_hosts import SUDO
 from tests.e2e.total_loss import APPS, NEW_HOSTS, PASSWORDS, PLACE, Lost, Site, total_loss
+from tests.polling import eventually
 
 _BASELINE_HOSTS = ("m3", "m4")
 _SAMPLE_SECONDS = 0.2

@@ -4,40 +4,13 @@ import json
 import os
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
+
+from tests.polling import eventually
 
 ROOT = Path(__file__).parents[2]
-T = TypeVar("T")
-NO_QUORUM = "It's possible that too few managers are online"
-
-
-def eventually(
-    look: Callable[[], T], want: Callable[[T], bool], seconds: float = 60, pause: float = 0.1
-) -> T:
-    """Poll until the value is as wanted, or fail with the last value.
-
-    The pause leaves CPU time to the processes under test. The timeout is generous enough for a
-    busy machine. There, a leader election can happen at any time, so a poll that fails for lack
-    of quorum is retried.
-    """
-    began = time.monotonic()
-    deadline = began + seconds
-    while True:
-        try:
-            seen = look()
-        except AssertionError as failure:
-            if NO_QUORUM not in str(failure) or time.monotonic() > deadline:
-                raise
-            time.sleep(pause)
-            continue
-        if want(seen):
-            return seen
-        assert time.monotonic() < deadline, f"not within {seconds} s; last seen: {seen}"
-        # Most polls start a process, so poll less often during a long wait.
-        time.sleep(min(max(pause, (time.monotonic() - began) / 8), 4 * pause))
 
 
 def build_images() -> None:

@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
+from tests.polling import eventually
 
 IMAGES = ("busybox-latest", "demo-sleep-1", "demo-web-1", "demo-web-2", "demo-fail-1")
 _SHARED = "all"

@@ -4,7 +4,8 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 
 def in_network_of(cluster: Cluster, host: str) -> tuple[str, ...]:

@@ -11,7 +11,8 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from shoal.cli.sandbox import cgroups
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
+from tests.polling import eventually
 
 UNPACKED = ROOT / ".venv" / "dockerd"
 # containerd writes to /run and /opt whatever its settings are. The programs are reached through

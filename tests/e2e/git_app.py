@@ -8,9 +8,10 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
 from tests.git_server import GitServer, git_server
+from tests.polling import eventually
 from tests.tools import tool
 
 RUNNING = ("queued", "deploying")

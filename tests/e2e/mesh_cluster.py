@@ -19,7 +19,8 @@ from shoal.cli.sandbox.plan import SandboxPlan
 from shoal.cli.sandbox.registry import Registry
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import MeshHostOptions
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
+from tests.polling import eventually
 
 _sandboxes = itertools.count()
 

@@ -9,9 +9,9 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from tests.e2e.cluster import eventually
 from tests.e2e.host_registry import registry_on
 from tests.e2e.mesh_cluster import MeshCluster
+from tests.polling import eventually
 
 _NETWORK = "traffic"
 _FIRST_PORT = 18100

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from typing_extensions import override
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 
 class SmallDisk(Cluster):

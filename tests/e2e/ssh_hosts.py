@@ -24,9 +24,9 @@ import pytest
 
 from shoal.cli.sandbox.plan import HostPlan, SandboxPlan
 from shoal.common.host.own_files import ROOT
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_network import nft
 from tests.integration.client.ssh_server import write_program
+from tests.polling import eventually
 
 PASSWORD = "it's a $ecret; ä"
 FORWARDED_PORT = 2222

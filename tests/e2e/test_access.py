@@ -14,8 +14,9 @@ from yarl import URL
 
 from manager.access.settings import fingerprint
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.integration.client.ssh_server import needs_sshd, ssh_server, write_program
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.root]
 

@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from shoal.model.apps.names import service_name
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.test_compose_elements import shoal
+from tests.polling import eventually
 from tests.project_files import write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

@@ -10,9 +10,10 @@ import pytest
 
 from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.database_images import POSTGRES, import_postgres
 from tests.integration.s3_server import KEYS, s3_server
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(900)]

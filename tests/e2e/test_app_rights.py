@@ -14,7 +14,7 @@ from shoal.model.access.token_format import format_token, parse_token
 from shoal.model.api import docker_routes, git_routes, shoal_routes
 from shoal.model.api.route import ADMIN, Scope
 from shoal.model.api.route_table import ROUTES
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import LOGIN, registry_on
 from tests.e2e.limited_user import (
     CACHED_STEP,
@@ -28,6 +28,7 @@ from tests.e2e.limited_user import (
     write_project,
 )
 from tests.e2e.rights_table import KEPT_VOLUME, World, names_for, row, table
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.timeout(600)]
 

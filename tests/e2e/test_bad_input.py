@@ -15,7 +15,8 @@ from tests.badinput.asking import Answer, KeptConnection, ask, connected, raw
 from tests.badinput.routes import CLUSTER, CONTAINER, HOST, SERVICE, Entry
 from tests.badinput.spoiling import spoil
 from tests.badinput.values import refusal_fault
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

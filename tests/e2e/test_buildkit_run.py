@@ -11,7 +11,8 @@ import pytest
 
 from shoal.common.linux.mountinfo import mount_points_below
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 

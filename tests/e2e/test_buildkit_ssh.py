@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 SSHD = Path("/usr/sbin/sshd")
 pytestmark = [

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from shoal.model.mesh import DEFAULT_MESH_PORT
-from tests.e2e.cluster import Cluster, create_during_election, eventually
+from tests.e2e.cluster import Cluster, create_during_election
 from tests.e2e.leftovers import things
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -12,10 +12,10 @@ from contextlib import ExitStack
 import pytest
 
 from shoal.model.api import shoal_routes
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.mesh_network import closed_udp_port, nft
 from tests.e2e.ssh_hosts import PASSWORD, needs_ssh_hosts, ssh_hosts
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, needs_ssh_hosts, pytest.mark.timeout(900)]
 CREATE = "cluster", "create", "ubuntu@m1", "m2", "inner", "--mesh-port", "m2=51900"

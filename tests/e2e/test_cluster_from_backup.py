@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from shoal.model.api import shoal_routes
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import running_mesh
 from tests.e2e.mesh_network import nft
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.integration.s3_server import KEYS, s3_server
+from tests.polling import eventually
 from tests.tools import tool
 from tests.volume_watchdog import watchdog
 

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
+from tests.polling import eventually
 from tests.project_files import write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

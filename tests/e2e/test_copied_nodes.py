@@ -9,7 +9,8 @@ from contextlib import contextmanager
 import pytest
 
 from shoal.model.node_identity import IS_COPY
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.root,

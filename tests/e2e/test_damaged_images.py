@@ -5,9 +5,9 @@ import subprocess
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.test_shared_images import await_logs
 from tests.file_damage import zeroed
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from tests import as_on_macos
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

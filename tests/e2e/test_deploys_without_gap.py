@@ -14,8 +14,9 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
+from tests.polling import eventually
 from tests.tools import tool
 
 # A Traefik that gets no processor time misses its 2 s limit for connecting, and answers 504.

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
 from tests.e2e.test_kept_images import hosts_with, image_id
 from tests.e2e.test_project_builds import Builds
+from tests.polling import eventually
 from tests.project_files import project_of
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

@@ -9,8 +9,9 @@ from collections.abc import Iterator
 import dnslib
 import pytest
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.integration.network.lab import inside
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]

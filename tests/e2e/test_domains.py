@@ -20,8 +20,9 @@ from yarl import URL
 
 from shoal.common.outbound.http_client import public_tls_context
 from tests.acme_server import Pebble
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
 from tests.integration.access.oidc_provider import oidc_provider
+from tests.polling import eventually
 from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 

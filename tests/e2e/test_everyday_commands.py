@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from tests.e2e.cluster import eventually
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 

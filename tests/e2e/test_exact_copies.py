@@ -12,9 +12,10 @@ import pytest
 from tests.e2e import database_engines as engines
 from tests.e2e import database_images as images
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.database_engines import DatabaseApp
 from tests.e2e.volume_jobs import HOST
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -12,7 +12,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e.cluster import NO_QUORUM, Cluster, create_during_election, eventually
+from tests.e2e.cluster import Cluster, create_during_election
+from tests.polling import NO_QUORUM, eventually
 
 pytestmark = [pytest.mark.alone, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -10,7 +10,8 @@ from functools import partial
 import pytest
 
 from scripts.benchmarks.visitor import any_certificate, visiting
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -7,8 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from scripts.benchmarks.visitor import visiting
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import DOMAIN, Lan, serving
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.root,

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from scripts.benchmarks.visitor import visiting
-from tests.e2e.cluster import Cluster, eventually, pid_of
+from tests.e2e.cluster import Cluster, pid_of
 from tests.e2e.mesh_network import ip
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan, serving
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(600)]
 

@@ -10,8 +10,9 @@ from shoal.cli.doctor.finding import CheckedHost
 from shoal.common.host.config import HostConfig
 from shoal.common.host.etcd_known_bugs import find_version
 from shoal.common.host.keepalived import find_keepalived
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_floating_ip import DOMAIN, SERVICE, Lan
+from tests.polling import eventually
 from tests.tools import tool
 from tests.upgrade.versions import TODAY, earlier
 

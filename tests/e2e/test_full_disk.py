@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.plugins.test_managed import directory
 from tests.e2e.small_disk import SmallDisk, small_disk
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.git_app import DOCKERFILE, GitApp, new_cluster, project
 from tests.git_server import GitServer
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.release,

@@ -16,8 +16,9 @@ from typing import Any
 import pytest
 
 from manager.store.raft_log import MIN_HEAP_BYTES
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.leftovers import Things, descriptors, difference, memory, store, things
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -15,8 +15,9 @@ from datetime import datetime
 import pytest
 
 from shoal.common.clock import SystemClock
-from tests.e2e.cluster import Cluster, eventually, pid_of, vip_of
+from tests.e2e.cluster import Cluster, pid_of, vip_of
 from tests.e2e.load import LONG, SHORT, UNKNOWN, Load
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.alone,

@@ -4,7 +4,8 @@ import shlex
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 

@@ -4,7 +4,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e]
 

@@ -8,10 +8,10 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_mesh_membership import await_nodes
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
 

@@ -6,8 +6,9 @@ import re
 import pytest
 
 from manager.dispatcher.deferred_changes import SMALL_CLUSTER
-from tests.e2e.cluster import Cluster, container_of, eventually, pid_of, vip_of
+from tests.e2e.cluster import Cluster, container_of, pid_of, vip_of
 from tests.e2e.load import Load
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.alone,

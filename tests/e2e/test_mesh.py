@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from shoal.model.mesh import DEFAULT_MESH_PORT
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_capture import capturing, capturing_hosts, clear_packets, without_power
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.mesh_network import change_public_address, ip
 from tests.e2e.mesh_traffic import Traffic, running_traffic
 from tests.integration.network.lab import inside
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]

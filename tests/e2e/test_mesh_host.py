@@ -19,10 +19,10 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.errors import ClusterError
 from shoal.model.mesh import MeshPeer, MeshTopology
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.mesh_network import ip
 from tests.integration.network.lab import inside
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root]
 

@@ -20,10 +20,10 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshHostOptions
 from shoal.model.errors import FailedPrecondition
 from tests.e2e.backup_client import PASSPHRASE, shoal
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
 from tests.e2e.test_returning_hosts import shoal_in_the_past
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, needs_ssh_hosts, pytest.mark.timeout(900)]
 

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.integration.network.sniffing import userspace_programs
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 

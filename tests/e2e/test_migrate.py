@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.docker_swarm import UNPACKED, docker_swarm
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.root,

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually, vip_of
+from tests.e2e.cluster import Cluster, container_of, vip_of
 from tests.e2e.test_app_addresses import inside
 from tests.e2e.test_compose_elements import shoal
+from tests.polling import eventually
 from tests.project_files import write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]

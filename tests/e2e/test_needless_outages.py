@@ -6,7 +6,8 @@ from functools import partial
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.alone,

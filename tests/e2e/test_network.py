@@ -8,8 +8,9 @@ from contextlib import suppress
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually, pid_of, vip_of
+from tests.e2e.cluster import Cluster, container_of, pid_of, vip_of
 from tests.e2e.leftovers import paths_under
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -15,8 +15,9 @@ from urllib.parse import urlencode
 import pytest
 
 from shoal.model.api.metrics import METRICS, PREFIX
-from tests.e2e.cluster import ROOT, Cluster, container_of, eventually
+from tests.e2e.cluster import ROOT, Cluster, container_of
 from tests.loopback import free_port
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

@@ -9,7 +9,8 @@ import pytest
 
 from shoal.common.clock import SystemClock
 from shoal.common.linux.libc import CAP_SYS_BOOT
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 

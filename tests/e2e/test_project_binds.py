@@ -20,7 +20,8 @@ from shoal.cli.client.api import Client
 from shoal.model.api.apps import DeployRequest
 from shoal.model.apps.project_binds import image_name
 from shoal.model.errors import FailedPrecondition, NotFound
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 from tests.project_files import commit_files, project_of, write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

@@ -16,8 +16,9 @@ from shoal.cli.build.services import BuiltImage, build_services
 from shoal.cli.client.api import Client
 from shoal.cli.compose.implied_project import with_fallback_server
 from shoal.cli.compose.project import Project
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import LOGIN, registry_on
+from tests.polling import eventually
 from tests.project_files import project_of, write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

@@ -5,8 +5,9 @@ import subprocess
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.test_kept_images import hosts_with, image_id
+from tests.polling import eventually
 from tests.unit.agent.images.crafting import entry, folder, tar
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]

@@ -17,8 +17,9 @@ from pathlib import Path
 import pytest
 
 from shoal.common.outbound.http_client import public_tls_context
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.debian_image import import_debian_image
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

@@ -16,7 +16,8 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.sandbox import cgroups
-from tests.e2e.cluster import ROOT, eventually
+from tests.e2e.cluster import ROOT
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 

@@ -11,7 +11,8 @@ import pytest
 
 from shoal.cli.sandbox.registry import DEFAULT_BASE
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
+from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

@@ -10,7 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 from tests.volume_watchdog import engines_below, watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]

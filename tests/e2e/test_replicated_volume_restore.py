@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
 from tests.e2e.test_replicated_volumes import PATIENCE, WORKERS, Database
 from tests.e2e.test_restore import known_managers
+from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]

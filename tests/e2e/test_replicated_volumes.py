@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
+from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
 WORKERS = ("w1", "w2")

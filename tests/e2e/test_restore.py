@@ -9,7 +9,8 @@ from subprocess import CompletedProcess
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import ROOT, Cluster, container_of, eventually
+from tests.e2e.cluster import ROOT, Cluster, container_of
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -8,7 +8,8 @@ import pytest
 
 from tests.e2e import database_images as images
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

@@ -8,11 +8,12 @@ from pathlib import Path
 import pytest
 
 from shoal.model.git.reviews import review_app_name
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.limited_user import User
 from tests.e2e.test_app_rights import as_root, succeeds
 from tests.e2e.test_deploy import Folder
 from tests.e2e.test_deploys_without_gap import EDGE, ask
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.e2e, pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]

@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.test_deploy import Folder
 from tests.e2e.test_deploys_without_gap import ask, folder, server
+from tests.polling import eventually
 
 __all__ = ["folder"]
 pytestmark = [

@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.test_deploy import Folder
 from tests.e2e.test_deploys_without_gap import EDGE, ask, server
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 from tests.project_files import write_files
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

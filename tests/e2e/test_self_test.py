@@ -22,9 +22,10 @@ from shoal.cli.sandbox import cgroups
 from shoal.common.host.config import HostConfig
 from shoal.common.host.keepalived import find_keepalived
 from shoal.model.api.shoal_routes import HOST_SELF_TEST
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.ssh_hosts import needs_ssh_hosts, ssh_hosts
+from tests.polling import eventually
 from tests.upgrade.versions import earlier
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

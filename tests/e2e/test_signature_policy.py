@@ -9,8 +9,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.integration.images.signing import ACCEPT, write_policy
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
 

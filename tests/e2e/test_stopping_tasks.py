@@ -7,8 +7,9 @@ from functools import partial
 
 import pytest
 
-from tests.e2e.cluster import eventually, pid_of, vip_of
+from tests.e2e.cluster import pid_of, vip_of
 from tests.integration.network.lab import inside
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.root,

@@ -25,8 +25,9 @@ from shoal.common.pki.certificates import Role, cluster_role_name, new_csr_pem, 
 from shoal.common.pki.identity import Identity, IdentityStore
 from shoal.common.pki.tls import client_context
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.leftovers import paths_under
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(120)]
 

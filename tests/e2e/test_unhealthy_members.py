@@ -5,8 +5,9 @@ import os
 
 import pytest
 
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.examples.example import MARKS, PATIENCE, Example
+from tests.polling import eventually
 
 pytestmark = MARKS
 PORTS = {"kv1": 8081, "kv2": 8082}

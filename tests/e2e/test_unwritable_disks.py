@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from shoal.common.random_values import new_hex_id
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import doctor_of, status_of
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 

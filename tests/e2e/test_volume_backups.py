@@ -8,7 +8,8 @@ import pytest
 
 from tests.e2e.backup_client import PASSPHRASE, shoal
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -11,8 +11,9 @@ import pytest
 from shoal.common.clock import SystemClock
 from shoal.common.cluster.certificate_renewal import is_valid_at
 from shoal.common.pki.identity import Identity, IdentityStore
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import await_problem, doctor_of, status_of
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 

@@ -20,11 +20,11 @@ from tempfile import TemporaryDirectory
 from typing import Any
 
 from tests.e2e.backup_client import PASSPHRASE
-from tests.e2e.cluster import eventually
 from tests.e2e.database_images import MARIADB, POSTGRES, import_mariadb, import_postgres
 from tests.e2e.mesh_cluster import MeshCluster, running_mesh
 from tests.e2e.ssh_hosts import Laptop, ssh_hosts
 from tests.integration.s3_server import KEYS, s3_server
+from tests.polling import eventually
 from tests.project_files import write_files
 from tests.tools import tool
 

@@ -25,7 +25,8 @@ from shoal.model.objects import Secret
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volume_jobs import BackedUp
 from tests.builders import make_node, make_service, make_task, tables
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 HOST = "m1"
 _NODE = NodeID("n1")

@@ -9,7 +9,6 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from shoal.cli.sandbox.plan import HOME_ROUTER_ADDRESS
 from shoal.model.errors import ClusterError
-from tests.e2e.cluster import eventually
 from tests.e2e.load import Load
 from tests.e2e.mesh_network import change_public_address, ip
 from tests.faults.hosts import BEFORE_BOOT, EARLIER_VERSION, HOSTS, MANAGERS, WORKERS, Hosts
@@ -19,6 +18,7 @@ from tests.faults.round import Round
 from tests.faults.services import PORT
 from tests.faults.sick_faults import damaged_file, damaged_store, stalled_share, starved_cpu
 from tests.faults.symptoms import Symptom, reported_by
+from tests.polling import eventually
 from tests.upgrade.versions import FIRST
 
 

@@ -18,10 +18,11 @@ from typing import Any, NamedTuple
 from typing_extensions import override
 
 from shoal.common.clock import SystemClock
-from tests.e2e.cluster import ROOT, build_images, eventually
+from tests.e2e.cluster import ROOT, build_images
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.faults.instrumented_host import CLOCK_OFFSET
 from tests.http_receiver import HttpReceiver, http_receiver
+from tests.polling import eventually
 from tests.stallable_share import StallableShare, stallable_share
 from tests.upgrade.versions import FIRST, Version, earlier
 

@@ -17,8 +17,8 @@ from typing import Any
 from shoal.cli.sandbox.plan import SandboxPlan
 from shoal.model.canary.records import CANDIDATE_OF_LABEL
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
-from tests.e2e.cluster import eventually
 from tests.faults.hosts import MANAGERS, Hosts
+from tests.polling import eventually
 from tests.tools import tool
 
 SHOP, STAGING = "shop", "staging"

@@ -10,9 +10,9 @@ import threading
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from tests.e2e.cluster import eventually
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
 from tests.faults.releases import SETTLE_SECONDS
+from tests.polling import eventually
 
 STORE = "store"
 _PATH = f"/shoal/v1/apps/{STORE}"

@@ -6,9 +6,9 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
-from tests.e2e.cluster import eventually
 from tests.faults.hosts import Hosts
 from tests.http_receiver import HttpReceiver
+from tests.polling import eventually
 
 LASTING_SECONDS = 60
 _ALERT_SECONDS = 30

@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.faults.hosts import running_hosts
 from tests.faults.symptoms import LASTING_SECONDS
 from tests.faults.trial import Trial
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

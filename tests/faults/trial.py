@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 
-from tests.e2e.cluster import eventually
 from tests.faults import checks, services
 from tests.faults.faults import FAULTS, full_disk, reboot
 from tests.faults.hosts import HOSTS, MANAGERS, Hosts
@@ -16,6 +15,7 @@ from tests.faults.releases import Releases
 from tests.faults.renames import Renames
 from tests.faults.round import Round
 from tests.faults.symptoms import LASTING_SECONDS, Symptoms
+from tests.polling import eventually
 
 CLIENTS = 4
 CONVERGENCE_SECONDS = 60

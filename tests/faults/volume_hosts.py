@@ -18,10 +18,11 @@ from shoal.cli.sandbox.registry import DEFAULT_BASE
 from shoal.common.linux import libc
 from shoal.common.linux.loop_devices import device_of
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
-from tests.e2e.cluster import ROOT, eventually
+from tests.e2e.cluster import ROOT
 from tests.e2e.debian_image import import_debian_image
 from tests.faults.hosts import MANAGERS, Hosts
 from tests.faults.instrumented_host import CLOCK_OFFSET
+from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
 WATCHDOG_SECONDS = 360

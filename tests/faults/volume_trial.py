@@ -12,11 +12,12 @@ from typing import Any
 
 from shoal.model.api.shoal_routes import REPLICATED_VOLUME_LIST
 from tests.e2e import debian_image
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.faults.hosts import MANAGERS
 from tests.faults.volume_faults import VOLUME_FAULTS, Target
 from tests.faults.volume_hosts import VolumeHosts
 from tests.faults.volume_ledger import Ledger, deposed_commits, missing_commits
+from tests.polling import eventually
 
 DATABASES = {"postgres": "160m", "sqlite": "64m"}
 """Each is the name of a service and of its volume, with the volume's size."""

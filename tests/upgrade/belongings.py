@@ -4,7 +4,8 @@ import shlex
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
+from tests.polling import eventually
 
 PORT = 8095
 """Published by the service `front`."""

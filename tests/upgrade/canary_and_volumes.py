@@ -5,7 +5,7 @@ import subprocess
 from functools import partial
 from typing import Any
 
-from tests.e2e.cluster import eventually
+from tests.polling import eventually
 from tests.upgrade.inventory import Inventory
 from tests.upgrade.user import User
 

@@ -2,7 +2,8 @@
 
 from pathlib import Path
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 from tests.upgrade.versions import RELEASES, Version
 
 

@@ -9,7 +9,8 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
+from tests.polling import eventually
 from tests.tools import tool
 from tests.upgrade.user import User
 from tests.upgrade.versions import SECOND, TODAY, Version

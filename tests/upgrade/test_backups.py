@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
+from tests.polling import eventually
 from tests.upgrade.user import User
 from tests.upgrade.versions import TODAY, Version, since_second
 

@@ -23,11 +23,12 @@ from shoal.cli.client.saved_clusters import (
     SavedNode,
     edit_clusters,
 )
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.test_floating_ip import SERVICE, Lan
 from tests.e2e.test_shutdowns import log_of
 from tests.git_server import git_server
 from tests.knot import ZONE, Knot
+from tests.polling import eventually
 from tests.project_files import write_files
 from tests.tools import tool
 from tests.upgrade.versions import TODAY, Version

@@ -11,8 +11,9 @@ from pathlib import Path
 import pytest
 
 from tests.e2e.backup_client import shoal
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
 from tests.e2e.test_service_volumes import SLEEPER, inside
+from tests.polling import eventually
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]

@@ -2,9 +2,10 @@
 
 import os
 
-from tests.e2e.cluster import Cluster, build_images, container_of, eventually
+from tests.e2e.cluster import Cluster, build_images, container_of
 from tests.e2e.examples.example import MARKS, PATIENCE, Example
 from tests.e2e.test_unhealthy_members import PORTS, write_project
+from tests.polling import eventually
 from tests.upgrade.versions import TODAY
 
 pytestmark = MARKS

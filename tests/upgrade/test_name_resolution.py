@@ -12,8 +12,9 @@ from contextlib import ExitStack
 import dnslib
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, eventually
+from tests.e2e.cluster import Cluster, build_images
 from tests.integration.network.lab import inside
+from tests.polling import eventually
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]

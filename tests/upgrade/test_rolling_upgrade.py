@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.sandbox.registry import DEFAULT_BASE
-from tests.e2e.cluster import Cluster, build_images, container_of, eventually, pid_of, vip_of
+from tests.e2e.cluster import Cluster, build_images, container_of, pid_of, vip_of
 from tests.e2e.load import Load
 from tests.e2e.mesh_cluster import MeshCluster
+from tests.polling import eventually
 from tests.upgrade.apps_and_settings import AppsAndSettings, apps_and_settings
 from tests.upgrade.belongings import OWNERS, PORT, bring
 from tests.upgrade.canary_and_volumes import CanaryAndVolumes

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, container_of, eventually, pid_of, vip_of
+from tests.e2e.cluster import Cluster, build_images, container_of, pid_of, vip_of
+from tests.polling import eventually
 from tests.project_files import write_files
 from tests.upgrade.connections import Connections, repeating
 from tests.upgrade.versions import TODAY, Version

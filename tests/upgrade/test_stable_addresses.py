@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import Cluster, build_images, eventually, pid_of
+from tests.e2e.cluster import Cluster, build_images, pid_of
 from tests.e2e.test_names_of_apps import APP, App
 from tests.integration.network.lab import inside
+from tests.polling import eventually
 from tests.upgrade.versions import TODAY, Version
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.release, pytest.mark.timeout(400)]

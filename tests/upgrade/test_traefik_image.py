@@ -9,10 +9,11 @@ from pathlib import Path
 import pytest
 
 from shoal.model.ingress.traefik_source import OFFICIAL_IMAGE, PROXY_SERVICE
-from tests.e2e.cluster import ROOT, Cluster, build_images, container_of, eventually
+from tests.e2e.cluster import ROOT, Cluster, build_images, container_of
 from tests.e2e.host_registry import registry_on
 from tests.e2e.load import Load
 from tests.e2e.test_ingress import Site
+from tests.polling import eventually
 from tests.tools import tool
 from tests.unit.agent.images.crafting import config_of, docker_archive
 from tests.upgrade.versions import Version, earlier

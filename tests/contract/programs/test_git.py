@@ -25,10 +25,10 @@ from shoal.model.git.jobs import (
     Remote,
     ScanHostKeys,
 )
-from tests.e2e.cluster import eventually
 from tests.git_server import git_server
 from tests.integration.client.ssh_server import is_listening
 from tests.loopback import free_port
+from tests.polling import eventually
 
 pytestmark = pytest.mark.root
 

@@ -16,8 +16,8 @@ from shoal.cli.doctor import underlay
 from shoal.cli.doctor.finding import CheckedHost, Level
 from shoal.common.host.config import HostConfig
 from shoal.model.errors import FailedPrecondition, Internal
-from tests.e2e.cluster import eventually
 from tests.integration.client.ssh_server import write_program
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.damaged_files.kinds import Outcome, files_in, kind_of
 from tests.e2e.damaged_files.used_host import UsedHost
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]
 

@@ -11,7 +11,7 @@ from agent.volumes.records import write_mark
 from shoal.model.assignment import OutdatedVolume
 from tests.e2e.backup_client import shoal
 from tests.e2e.buildkit_client import BuildKitClient
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.diagnoses import in_network_of
 from tests.e2e.git_app import GitApp, project
 from tests.e2e.plugins.test_managed import directory as plugin_directory
@@ -19,6 +19,7 @@ from tests.e2e.test_floating_ip import Lan
 from tests.fuse import rclone_mount
 from tests.git_server import git_server
 from tests.http_receiver import http_receiver
+from tests.polling import eventually
 from tests.project_files import write_files
 from tests.tools import tool
 

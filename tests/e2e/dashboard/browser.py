@@ -12,7 +12,8 @@ from typing import Any
 
 from playwright.sync_api import Browser, ConsoleMessage, Locator, expect, sync_playwright
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 PHONE: Any = {"width": 375, "height": 740}
 HOSTILE = "<img src=x onerror=alert(1)>\"'></td><script>alert(2)</script>{{7*7}}"

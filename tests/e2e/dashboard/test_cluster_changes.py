@@ -11,11 +11,12 @@ import pytest
 from playwright.sync_api import expect
 
 from shoal.cli.sandbox.boot import PROGRAM_VARIABLE
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.dashboard.browser import Dashboard, shoal
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
 from tests.loopback import free_port
+from tests.polling import eventually
 from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 

@@ -7,10 +7,11 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard, shoal
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

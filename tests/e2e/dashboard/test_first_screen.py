@@ -8,7 +8,7 @@ from urllib.parse import quote
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import (
     HOSTILE,
     PHONE,
@@ -17,6 +17,7 @@ from tests.e2e.dashboard.browser import (
     sign_in_link,
 )
 from tests.e2e.dashboard.workloads import Workloads
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -7,10 +7,11 @@ from collections.abc import Callable, Iterator
 import pytest
 from playwright.sync_api import Locator, expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import DESKTOP, HOSTILE, PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.git_app import CRASHING, DOCKERFILE, GitApp, new_cluster, project
 from tests.git_server import GitServer
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900)]
 

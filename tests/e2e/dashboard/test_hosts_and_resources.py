@@ -6,8 +6,9 @@ from functools import partial
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import HOSTILE, PHONE, Dashboard
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(240)]
 

@@ -7,10 +7,11 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import PHONE, Dashboard, shoal, sign_in_link
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
 from tests.integration.access.oidc_provider import oidc_provider
+from tests.polling import eventually
 from tests.tls_authority import TlsAuthority
 
 pytestmark = [pytest.mark.e2e, pytest.mark.root]

@@ -8,10 +8,10 @@ from contextlib import contextmanager
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import eventually
 from tests.e2e.dashboard.browser import DESKTOP, Dashboard, sign_in_link
 from tests.e2e.mesh_cluster import MeshCluster
 from tests.e2e.mesh_network import mtu_hole, nft
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(400)]
 

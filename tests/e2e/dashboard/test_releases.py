@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from playwright.sync_api import Locator, expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import (
     DESKTOP,
     PHONE,
@@ -21,6 +21,7 @@ from tests.e2e.dashboard.browser import (
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.test_deploy import Folder
 from tests.e2e.test_deploys_without_gap import EDGE, ask, server
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(600)]

@@ -6,8 +6,9 @@ from collections.abc import Callable, Iterator
 import pytest
 from playwright.sync_api import Locator, expect
 
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
 from tests.e2e.dashboard.browser import PHONE, Dashboard, sign_in_link
+from tests.polling import eventually
 from tests.volume_watchdog import watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(900), pytest.mark.release]

@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.dashboard.browser import Dashboard
 from tests.e2e.dashboard.workloads import NOWHERE, Workloads
+from tests.polling import eventually
 from tests.project_files import write_files
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]

@@ -14,12 +14,13 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.cluster import Cluster, container_of, eventually
+from tests.e2e.cluster import Cluster, container_of
 from tests.e2e.dashboard.browser import Dashboard, sign_in_link
 from tests.e2e.dashboard.screen import Screen
 from tests.e2e.dashboard.workloads import Workloads
 from tests.e2e.host_registry import LOGIN, registry_on
 from tests.e2e.small_disk import small_disk
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

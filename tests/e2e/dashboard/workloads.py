@@ -3,7 +3,8 @@
 import json
 from urllib.parse import quote
 
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 NOWHERE = ("--constraint", "node.hostname==nowhere")
 

@@ -11,9 +11,10 @@ import time
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 
-from tests.e2e.cluster import container_of, eventually
+from tests.e2e.cluster import container_of
 from tests.e2e.examples.clustered_images import CLIENTS
 from tests.e2e.examples.example import PATIENCE, Example
+from tests.polling import eventually
 
 LONGEST_PAUSE = 45
 """Seconds without an acknowledged write: timeouts and an election, on a busy machine."""

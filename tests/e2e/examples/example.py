@@ -12,8 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import ROOT, Cluster, eventually
+from tests.e2e.cluster import ROOT, Cluster
 from tests.e2e.examples.official_image import OfficialImage
+from tests.polling import eventually
 
 EXAMPLES = ROOT / "deploy" / "examples"
 MARKS = [

@@ -5,8 +5,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeVar
 
-from tests.e2e.cluster import eventually
 from tests.e2e.examples.example import PATIENCE, Example
+from tests.polling import eventually
 
 T = TypeVar("T")
 

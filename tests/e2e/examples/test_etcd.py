@@ -3,10 +3,10 @@
 import re
 from functools import partial
 
-from tests.e2e.cluster import eventually
 from tests.e2e.examples.clustered import ClusteredScenario
 from tests.e2e.examples.clustered_images import CLIENTS, ETCD
 from tests.e2e.examples.example import MARKS, PATIENCE, example_on_sandbox
+from tests.polling import eventually
 
 pytestmark = MARKS
 SETTINGS = "x-settings: &settings\n"

@@ -2,10 +2,10 @@
 
 import json
 
-from tests.e2e.cluster import eventually
 from tests.e2e.examples.clustered import ClusteredScenario
 from tests.e2e.examples.clustered_images import CLIENTS, REDIS
 from tests.e2e.examples.example import MARKS, PATIENCE, example_on_sandbox
+from tests.polling import eventually
 
 pytestmark = MARKS
 SENTINELS = ("sentinel1", "sentinel2", "sentinel3")

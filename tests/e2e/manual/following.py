@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.e2e.cluster import eventually
 from tests.e2e.manual.pages import (
     Command,
     ConsoleBlock,
@@ -18,6 +17,7 @@ from tests.e2e.manual.pages import (
     rewrite_block,
 )
 from tests.e2e.manual.terminal import Terminal
+from tests.polling import eventually
 
 _REMINDER = re.compile(r"^Still [a-z]+ing .*\n", re.MULTILINE)
 """What a command says after 20 seconds, so only on a slow machine."""

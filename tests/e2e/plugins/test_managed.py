@@ -15,8 +15,9 @@ from docker import DockerClient
 from docker.errors import APIError, NotFound
 
 from shoal.common.linux.mountinfo import mount_points_below
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
 from tests.e2e.host_registry import registry_on
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(300)]
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from shoal.cli.sandbox.mounts import detach_below
-from tests.e2e.cluster import Cluster, eventually
+from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 from tests.tools import tool
 
 pytestmark = [

@@ -10,8 +10,8 @@ import aiohttp
 import pytest
 
 from manager.access.settings import fingerprint
-from tests.e2e.cluster import eventually
 from tests.integration.access.port import PASSWORD, Port, SteppedClock
+from tests.polling import eventually
 from tests.tls_authority import TlsAuthority
 
 NODES = "GET /api/nodes"

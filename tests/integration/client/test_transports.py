@@ -21,7 +21,6 @@ from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
-from tests.e2e.cluster import eventually
 from tests.integration.client.ssh_server import (
     is_listening,
     needs_sshd,
@@ -29,6 +28,7 @@ from tests.integration.client.ssh_server import (
     write_program,
 )
 from tests.loopback import free_port
+from tests.polling import eventually
 from tests.tls_authority import TlsAuthority
 
 

@@ -30,8 +30,8 @@ from shoal.model.git.jobs import (
 )
 from tests.contract.oci_programs import program, states
 from tests.contract.programs.test_git import over_https, over_ssh, server
-from tests.e2e.cluster import eventually
 from tests.http_receiver import http_receiver
+from tests.polling import eventually
 
 __all__ = ["program", "server"]
 

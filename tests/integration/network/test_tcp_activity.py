@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from agent.engine.connection_draining import RequestsInProgress
 from agent.engine.undelivered_data import TcpTables
 from agent.network.tcp_activity import Connection, connections_of, reset
-from tests.e2e.cluster import eventually
+from tests.polling import eventually
 
 pytestmark = pytest.mark.root
 

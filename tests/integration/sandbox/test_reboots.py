@@ -15,13 +15,13 @@ import pytest
 from agent.cluster.machine_reboot import reboot_machine
 from shoal.common.host.boots import host_boot_id, is_sandbox_host
 from shoal.common.linux.libc import CAP_SYS_BOOT
-from tests.e2e.cluster import eventually
 from tests.integration.sandbox.test_sandbox import (  # noqa: F401 - fixtures
     Sandbox,
     alive,
     directory,
     sandbox,
 )
+from tests.polling import eventually
 
 pytestmark = [
     pytest.mark.root,

@@ -11,12 +11,13 @@ from pathlib import Path
 import pytest
 
 from shoal.common.host.qemu_programs import find_qemu
-from tests.e2e.cluster import ROOT, eventually
+from tests.e2e.cluster import ROOT
 from tests.integration.sandbox.test_sandbox import (  # noqa: F401 - fixtures
     Sandbox,
     directory,
     sandbox,
 )
+from tests.polling import eventually
 from tests.volume_watchdog import engines_below, watchdog
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(300)]
