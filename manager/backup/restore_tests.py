@@ -118,7 +118,7 @@ class RestoreTests:
                 record = replace(record, passed_at=now, seconds=seconds, checked=checked)
             return [put(view, record)]
 
-        await self._tools.write("restore test ended", decide)
+        await self._tools.commit.write_decided("restore test ended", decide)
 
     async def _attempt(self, volume: AppVolume, last: FinishedBackup) -> Tested:
         if is_lost(self._view.node(volume.node_id)):

@@ -22,9 +22,10 @@ from manager.controller_runner import Jobs
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_holds import users_of
+from manager.store.keyed_changes import insert
 from shoal.model.api.volume_backups import RestoreState
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.states import TaskState
 from shoal.model.volume_backups import AppRestore, DatabaseBackup, VolumeBackupRecord
@@ -92,8 +93,7 @@ class VolumeBackups:
         return seconds
 
     async def _write(self, changes: Sequence[Change]) -> None:
-        groups = [Group((change,), "track volume backups") for change in changes]
-        await self._view.wait_for((await self._tools.commit.commit(groups)).revision)
+        await self._tools.commit.write_each("track volume backups", changes)
 
     def _abandoned_backups(self, able: Sequence[AppVolume]) -> Iterator[Change]:
         """End the backups that were cancelled, and that no leader will resume for now."""
@@ -126,7 +126,7 @@ class VolumeBackups:
         view, keys = self._view, {VolumeBackupRecord.id_for(v.key) for v in volumes}
         for volume in covered:
             if view.keyed(VolumeBackupRecord, volume.key) is None:
-                yield Create(record_of(view, volume.key, now))
+                yield insert(record_of(view, volume.key, now))
         for record in view.all_keyed(VolumeBackupRecord):
             if record.id not in keys and not self._is_needed(record, now):
                 yield Delete(record)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from manager.store import activity_log
 from manager.store.codec import encode
-from manager.store.commit import Prepared, write
+from manager.store.commit import Prepared, send_batches
 from manager.store.encryption import Sealer
 from manager.store.keys import object_key, session_key, status_key
 from manager.store.kv import KV, ModRevisionIs, Put
@@ -86,7 +86,7 @@ class StatusWriter:
             if not usable:
                 return
             try:
-                outcome = await write(self._send, (), usable)
+                outcome = await send_batches(self._send, (), usable)
             except Unavailable as error:
                 _log.warning("statuses not stored yet", reason=str(error))
                 await asyncio.sleep(RETRY_SECONDS)

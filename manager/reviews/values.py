@@ -84,7 +84,7 @@ class ReviewValues:
                 changes, identity = self._content_changes(name, entry)
                 secrets[name] = replace(entry, value=identity)
         after = replace(before, variables=variables, secrets=secrets)
-        changes.append(storing(self._view, self._sealer, self._app, after, self._now))
+        changes += storing(self._view, self._sealer, self._app, after, self._now)
         return Group(tuple(changes), f"settings of {self._app}"), None
 
     def _content_changes(self, key: str, entry: Entry) -> tuple[list[Change], str]:

@@ -50,6 +50,7 @@ MAX_OPS = 2000
 MAX_BYTES = 1_500_000
 BATCH_OPS = 500  # for several groups together: managers apply a transaction without yielding
 OUTCOME_SECONDS = 5.0  # how long a user's request waits for the outcome of a write
+DECISIONS = 20  # how often `write_decided` decides before it gives up
 IMPOSSIBLE_REVISION = 1 << 62  # a revision that no key has, so that the compare fails
 
 
@@ -103,8 +104,30 @@ class Commit:
             [CreateRevisionIs(epoch[0], epoch[1])] if epoch is not None else []
         )
 
+    async def write(self, groups: Sequence[Group]) -> Outcome:
+        """Commit the groups, and wait until memory shows them, or what they conflicted with."""
+        if not any(group.changes or group.records for group in groups):
+            return Outcome(self._memory.revision)
+        outcome = await self.commit(groups)
+        await self._memory.wait_for(outcome.revision)
+        return outcome
+
+    async def write_each(self, reason: str, changes: Iterable[Change]) -> None:
+        """Write independent changes. Those that conflict are left out."""
+        await self.write([Group((change,), reason) for change in changes])
+
+    async def write_decided(self, reason: str, decide: Callable[[], Iterable[Change]]) -> None:
+        """Write changes together; decide them again after a conflict.
+
+        Raises `Unavailable` if they keep conflicting, as those of a replaced leader do.
+        """
+        for _ in range(DECISIONS):
+            if not (await self.write([Group(tuple(decide()), reason)])).conflicts:
+                return
+        raise Unavailable(f"the store did not accept a change: {reason}")
+
     async def commit(self, groups: Sequence[Group]) -> Outcome:
-        """Write the groups in order.
+        """Write the groups in order. Unlike `write`, return before memory shows them.
 
         If this manager is no longer the leader, all groups conflict. The leader waits until the
         outcome is known, because its next decision depends on it; other writers time out.
@@ -121,7 +144,7 @@ class Commit:
             )
         try:
             async with awake_timeout(None if self._fence else OUTCOME_SECONDS):
-                return await write(self._mutations.txn, self._fence, prepared)
+                return await send_batches(self._mutations.txn, self._fence, prepared)
         except TimeoutError as error:
             raise OutcomeUnknown(f"no answer within {OUTCOME_SECONDS:g} s") from error
 
@@ -207,7 +230,9 @@ Send = Callable[[tuple[Compare, ...], tuple[Op, ...]], Awaitable[TxnResult]]
 """Sends a transaction: `Mutations.txn`, or `attempt` for idempotent writes."""
 
 
-async def write(send: Send, fence: Sequence[Compare], prepared: Sequence[Prepared]) -> Outcome:
+async def send_batches(
+    send: Send, fence: Sequence[Compare], prepared: Sequence[Prepared]
+) -> Outcome:
     """Write prepared groups in few transactions and find those in conflict.
 
     A transaction with a conflict is bisected. If the store becomes unavailable after a partial

@@ -227,5 +227,5 @@ class SettingsChanges:
         return (
             []
             if after == before
-            else [storing(view, self._sealer, self._app, after, self._now)]
+            else list(storing(view, self._sealer, self._app, after, self._now))
         )

@@ -10,11 +10,12 @@ from msgspec.structs import replace
 
 from manager.control.lookup import visible_payloads
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.apps.domains import AddedDomain, AppDomains
 from shoal.model.apps.settings import AppSettings, secret_name
 from shoal.model.apps.versions import app_of
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change
 from shoal.model.objects import Secret
 
 VARIABLE, SECRET = "variable", "secret"
@@ -107,12 +108,11 @@ def _as_found(entry: Entry, secret: Secret | None) -> Entry:
     )
 
 
-def storing(view: View, sealer: Sealer, app: str, settings: Settings, now: datetime) -> Change:
-    identity = AppSettings.id_for(app)
-    sealed = sealer.seal(msgspec.json.encode(settings), identity)
-    if (record := view.keyed(AppSettings, app)) is not None:
-        return Update(replace(record, sealed_text=sealed, updated_at=now))
-    return Create(AppSettings(id=identity, created_at=now, updated_at=now, sealed_text=sealed))
+def storing(
+    view: View, sealer: Sealer, app: str, settings: Settings, now: datetime
+) -> tuple[Change, ...]:
+    sealed = sealer.seal(msgspec.json.encode(settings), AppSettings.id_for(app))
+    return edit(view, AppSettings, app, now, sealed_text=sealed)
 
 
 def added_domains(view: View, app: str) -> tuple[AddedDomain, ...]:

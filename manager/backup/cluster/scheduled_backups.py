@@ -98,9 +98,8 @@ class ScheduledBackups:
             self._unstored_result = await self._attempt(schedule)
         if self._images is not None:
             await self._images.write_result()
-        outcome = await self._commit.commit([Group(self._unstored_result, "scheduled backup")])
+        await self._commit.write([Group(self._unstored_result, "scheduled backup")])
         self._unstored_result = ()
-        await self._memory.wait_for(outcome.revision)
         return 0.0
 
     async def _end_cancelled_work(self) -> None:
@@ -108,12 +107,9 @@ class ScheduledBackups:
         memory = self._memory
         records: list[ImageBackup | ImageVerification] = [*memory.all_keyed(ImageBackup)]
         records += memory.all_keyed(ImageVerification)
-        if changes := tuple(
-            Update(replace(r, busy_until=None)) for r in records if r.busy_until
-        ):
-            with suppress(ClusterError):  # a full store must not prevent the backup
-                outcome = await self._commit.commit([Group(changes, "image work cancelled")])
-                await memory.wait_for(outcome.revision)
+        changes = tuple(Update(replace(r, busy_until=None)) for r in records if r.busy_until)
+        with suppress(ClusterError):  # a full store must not prevent the backup
+            await self._commit.write([Group(changes, "image work cancelled")])
 
     async def _has_caught_up_on_images(self) -> bool:
         """Retry images that have failed. Only a success is worth a backup that records it."""

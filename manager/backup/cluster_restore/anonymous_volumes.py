@@ -16,9 +16,10 @@ from manager.orchestration.scheduler.anonymous_claims import is_unpinned, new_cl
 from manager.orchestration.scheduler.anonymous_volumes import keeps_anonymous_volumes, replacing
 from manager.orchestration.scheduler.outdated_copies import recording, records_of
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
+from manager.store.keyed_changes import insert
 from manager.view import View, adopted_volumes
 from shoal.model.backup import HostState
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.objects import Node, Service
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.states import TaskState
@@ -68,7 +69,7 @@ def claim_missing(view: View, states: States, now: datetime) -> Iterator[Change]
         is_cache = is_anonymous_excluded(service.spec, path) or is_unpinned(service.spec, path)
         if not is_cache and name not in awaited_volumes(view, service, record):
             place = lost_disk(node) if node in states else node
-            yield Create(new_claim(service, name, place, record.hostname, now))
+            yield insert(new_claim(service, name, place, record.hostname, now))
 
 
 def not_found(view: View, states: States, *, are_awaited: bool) -> Iterator[str]:

@@ -8,9 +8,10 @@ from collections.abc import Iterator, Mapping
 from datetime import datetime
 
 from manager.mesh.admission import member_of
+from manager.store.keyed_changes import insert
 from manager.view import View, mesh_of
 from shoal.model.api.mesh import MeshMembership
-from shoal.model.changes import Change, Create, Delete
+from shoal.model.changes import Change, Delete
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshMember, MeshPeer
@@ -52,4 +53,4 @@ def remove_replaced(view: View, peers: Peers) -> Iterator[Change]:
 
 def add_running(peers: Peers, now: datetime) -> Iterator[Change]:
     for node, peer in peers.items():
-        yield Create(member_of(peer, node, now))
+        yield insert(member_of(peer, node, now))

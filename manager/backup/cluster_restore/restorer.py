@@ -39,6 +39,7 @@ from manager.store.codec import encode, encode_object
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
+from manager.store.keyed_changes import insert
 from manager.store.keys import CLUSTER, describe_key, object_key
 from manager.store.kv import KV
 from manager.store.memory import Memory
@@ -230,7 +231,7 @@ class Restorer(Struct, frozen=True):
         await self._apply(
             (
                 *separation.steps(snapshot.memory, record),
-                lambda _: (Create(node), Create(mesh), Create(member)),
+                lambda _: (Create(node), insert(mesh), insert(member)),
             )
         )
         identity = self._identity(authorities, me)
@@ -289,12 +290,11 @@ class Restorer(Struct, frozen=True):
             await feed.ready()
             for step in all_steps:
                 groups = [Group((change,), "restore") for change in step(memory)]
-                outcome = await commit.commit(groups)
+                outcome = await commit.write(groups)
                 if outcome.conflicts:
                     raise Internal(
                         f"the new store has refused {len(outcome.conflicts)} changes"
                     )
-                await memory.wait_for(outcome.revision)
             group.stop()
         return memory
 

@@ -16,7 +16,7 @@ from manager.view import is_returning
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.tls import peer_of_transport
-from shoal.model.changes import Group, Update
+from shoal.model.changes import Update
 from shoal.model.errors import ClusterError
 from shoal.model.objects import Node
 from shoal.model.states import NodeRole
@@ -56,6 +56,4 @@ class ReturningManagers:
                 return
         spec = replace(node.spec, role=NodeRole.MANAGER.value)
         promoted = replace(node, spec=spec, updated_at=self._clock.now())
-        await self._commit.commit(
-            [Group((Update(promoted),), "a manager returns after a restore")]
-        )
+        await self._commit.write_each("a manager returns after a restore", [Update(promoted)])

@@ -17,6 +17,7 @@ from manager.backup.recreation.progress import noting, progress_in
 from manager.backup.volumes.coverage import AppVolume, all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import shared_plugins
+from manager.store.keyed_changes import insert, put
 from manager.view import View, adopted_volumes, is_stopped
 from shoal.model.alerts import Alert, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
@@ -24,7 +25,7 @@ from shoal.model.apps.lifecycle import OneOff, ServiceStop, is_one_off, is_tempo
 from shoal.model.apps.placement import AppPlacement, PathRule
 from shoal.model.apps.versions import app_of
 from shoal.model.backup import BackupSchedule, ConstraintWaivers
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.defaults import is_global, is_job, job_schedule
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.git.sources import GitBranch, GitLog
@@ -107,7 +108,7 @@ def _claim_unclaimed(view: View, now: datetime) -> Iterator[Change]:
         if volume not in claimed
     }
     for name, (service, task, volume, node) in claims.items():
-        yield Create(
+        yield insert(
             VolumeClaim(
                 id=VolumeClaim.id_for(name),
                 updated_at=now,
@@ -303,12 +304,12 @@ def _hold_services(view: View, record: Recreation) -> Iterator[Change]:
     now = record.created_at
     for service in view.services():
         if service.id in record.held or service.id in record.without_data:
-            before = view.keyed(ServiceStop, service.id)
-            stop = before or ServiceStop(id=ServiceStop.id_for(service.id), spec_version=0)
-            stop = replace(stop, spec_version=service.spec_version, updated_at=now)
-            yield Update(stop) if before else Create(stop)
-    yield Create(record)
-    yield Create(
+            key = ServiceStop.id_for(service.id)
+            yield put(
+                view, ServiceStop(id=key, updated_at=now, spec_version=service.spec_version)
+            )
+    yield insert(record)
+    yield insert(
         PendingTakeOver(
             id=PendingTakeOver.id_for(PENDING),
             created_at=now,

@@ -28,7 +28,7 @@ from manager.control.secrets_and_configs import secret_bytes
 from manager.orchestration.scheduler import filters
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, put
 from manager.view import View
 from shoal.model import constraints
 from shoal.model.app_definitions import AppArrival, RestoredPaths, ServiceArrival
@@ -36,7 +36,7 @@ from shoal.model.apps.domains import AppDomains
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.apps.settings import secret_name
 from shoal.model.apps.versions import app_of, short_name
-from shoal.model.changes import Change, Delete
+from shoal.model.changes import Change
 from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names
@@ -195,7 +195,7 @@ def _storing(
         variables={**wanted.variables, **before.variables, **present(wanted.variables)},
         secrets={**wanted.secrets, **before.secrets, **secrets},
     )
-    changes = [storing(view, sealer, app, settings, now)] if settings != before else []
+    changes = list(storing(view, sealer, app, settings, now)) if settings != before else []
     withheld = recorded(view, app) | Names(
         frozenset(definition.withheld_variables or ()),
         frozenset(definition.withheld_secrets or ()),
@@ -207,8 +207,5 @@ def _storing(
         (domains, definition.domains),
         (arrival, arrival.services),
     ):
-        if is_needed:
-            changes.append(put(view, record))
-        elif (stored := view.keyed(type(record), app)) is not None:
-            changes.append(Delete(stored))
+        changes += [put(view, record)] if is_needed else delete(view, type(record), app)
     return changes

@@ -123,8 +123,7 @@ class DefinitionBackups:
         """Change an app's record, unless the app is gone."""
         while self._view.services_of_app(app):
             changes = (put(self._view, change(record_of(self._view, app))),)
-            outcome = await self._commit.commit([Group(changes, "definition backed up")])
-            await self._view.wait_for(outcome.revision)
+            outcome = await self._commit.write([Group(changes, "definition backed up")])
             if not outcome.conflicts:
                 return
 

@@ -19,6 +19,7 @@ from manager.backup.volumes.restore_targets import (
 from manager.backup.volumes.selection import choose_names
 from manager.backup.volumes.volume_users import services_using
 from manager.store.draft import Draft
+from manager.store.keyed_changes import edit
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.volume_backups import RestoreState, app_command
@@ -104,9 +105,16 @@ def _with_services(
     for name, service in definition.services.items():
         draft.apply([Create(Service(id=ServiceID(name), spec=service.spec))])
         if names := anonymous.get(name):
-            key = AnonymousVolumes.id_for(name)
             draft.apply(
-                [Create(AnonymousVolumes(id=key, node_id=NOWHERE, hostname="", names=names))]
+                edit(
+                    draft,
+                    AnonymousVolumes,
+                    name,
+                    None,
+                    node_id=NOWHERE,
+                    hostname="",
+                    names=names,
+                )
             )
     return draft
 

@@ -14,13 +14,12 @@ from manager.backup.images.to_node import load_images
 from manager.backup.storage.image_repository import ImageRepository, newest_with
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, edit
 from manager.store.memory import Memory
 from shoal.common.aio.stalls import awake_time
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import Clock, monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
-from shoal.model.changes import Delete, Group
 from shoal.model.errors import ClusterError
 from shoal.model.image_backups import ImageRestoreFailure
 from shoal.model.states import NodeState
@@ -81,8 +80,7 @@ class ImageRestore:
         """Restart the slots that lacked a fetched image; return whether more may follow."""
         if not self._fetched_at:
             return False
-        if groups := list(second_tries(self._memory, self._fetched_at)):
-            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        await self._commit.write(list(second_tries(self._memory, self._fetched_at)))
         if max(self._fetched_at.values()) + _LATE_REJECTIONS < self._clock.now():
             self._fetched_at.clear()
         return True
@@ -156,18 +154,11 @@ class ImageRestore:
             _log.info("image restored from the backups", image=image.name)
 
     async def _record(self, failures: dict[str, str]) -> None:
-        before = self._memory.keyed(ImageRestoreFailure, SCHEDULED)
+        view, now = self._memory, self._clock.now()
         apps, error = tuple(sorted(failures)), next(iter(failures.values()), "")
-        if (apps, error) == ((before.apps, before.error) if before else ((), "")):
-            return
-        now = self._clock.now()
-        after = ImageRestoreFailure(
-            id=ImageRestoreFailure.id_for(SCHEDULED),
-            created_at=before.created_at if before else now,
-            updated_at=now,
-            apps=apps,
-            error=error,
+        changes = (
+            edit(view, ImageRestoreFailure, SCHEDULED, now, apps=apps, error=error)
+            if failures
+            else delete(view, ImageRestoreFailure, SCHEDULED)
         )
-        change = Delete(before) if before and not failures else put(self._memory, after)
-        outcome = await self._commit.commit([Group((change,), "image recovery")])
-        await self._memory.wait_for(outcome.revision)
+        await self._commit.write_each("image recovery", changes)

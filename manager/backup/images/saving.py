@@ -209,9 +209,7 @@ class ImageBackups:
 
     async def _write(self, record: ImageBackup) -> None:
         change = put(self._memory, replace(record, updated_at=self._clock.now()))
-        outcome = await self._commit.commit([Group((change,), "images backed up")])
-        await self._memory.wait_for(outcome.revision)
-        if outcome.conflicts:
+        if (await self._commit.write([Group((change,), "images backed up")])).conflicts:
             raise Conflict("the record of the images' backup has changed meanwhile")
 
 

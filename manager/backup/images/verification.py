@@ -18,7 +18,6 @@ from manager.store.memory import Memory
 from shoal.common.clock import Clock
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED
-from shoal.model.changes import Group
 from shoal.model.errors import ClusterError
 from shoal.model.image_verification import ImageVerification
 
@@ -95,5 +94,4 @@ class ImageVerifier:
     async def _write(self, record: ImageVerification) -> None:
         change = put(self._memory, replace(record, updated_at=self._now()))
         with suppress(ClusterError):  # a full store must not repeat the cluster's backup
-            outcome = await self._commit.commit([Group((change,), "images verified")])
-            await self._memory.wait_for(outcome.revision)
+            await self._commit.write_each("images verified", [change])

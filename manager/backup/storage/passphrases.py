@@ -8,12 +8,12 @@ from datetime import datetime
 from manager.backup.storage.passphrase_notes import FILES_STAY, old_passphrases
 from manager.backup.storage_names import storage_name
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, edit, put
 from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, Credentials, Destination
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrase, OldPassphrases
-from shoal.model.changes import Change, Delete
+from shoal.model.changes import Change
 
 MOST_KEPT = 8
 """restic tries at most 20 keys of a repository, and each costs time."""
@@ -75,12 +75,9 @@ def forgetting(view: View, gone: Sequence[OldPassphrase], now: datetime) -> tupl
 
 
 def _storing(view: View, kept: Iterable[OldPassphrase], now: datetime) -> tuple[Change, ...]:
-    record, passphrases = view.keyed(OldPassphrases, SCHEDULED), tuple(kept)
-    if not passphrases:
-        return (Delete(record),) if record is not None else ()
-    since = record.created_at if record is not None else now
-    new = OldPassphrases(id=_ID, created_at=since, updated_at=now, passphrases=passphrases)
-    return (put(view, new),)
+    if passphrases := tuple(kept):
+        return edit(view, OldPassphrases, SCHEDULED, now, passphrases=passphrases)
+    return delete(view, OldPassphrases, SCHEDULED)
 
 
 def surplus(view: View) -> tuple[OldPassphrase, ...]:

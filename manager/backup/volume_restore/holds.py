@@ -10,8 +10,9 @@ from manager import volume_moves
 from manager.backup.volume_restore.restore_plan import is_recreated
 from manager.backup.volumes.job_tools import JobTools
 from manager.control.wait_until import wait_until
+from manager.store.keyed_changes import insert
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, VolumeHold
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.unfinished_restores import UnfinishedRestore
@@ -61,12 +62,12 @@ class RestoreHolds:
         def decide() -> list[Change]:
             now = self._tools.clock.now()
             return [
-                Create(volume_moves.new_hold(self._view, request, name, now))
+                insert(volume_moves.new_hold(self._view, request, name, now))
                 for name, (request, _) in self._wanted.items()
                 if self._view.keyed(VolumeHold, name) is None
             ]
 
-        await self._tools.write("restore", decide)
+        await self._tools.commit.write_decided("restore", decide)
 
     async def keep_renewing(self) -> None:
         def decide() -> list[Change]:
@@ -74,7 +75,7 @@ class RestoreHolds:
             return [Update(replace(hold, until=until)) for hold in self._stored()]
 
         while True:
-            await self._tools.write("hold renewed", decide)
+            await self._tools.commit.write_decided("hold renewed", decide)
             await asyncio.sleep(_RENEW_EVERY.total_seconds())
 
     async def wait_until_stopped(self) -> None:

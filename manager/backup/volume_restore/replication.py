@@ -12,8 +12,9 @@ from manager.control.replicated_volumes import check_managers
 from manager.control.wait_until import wait_until
 from manager.orchestration.replication import nodes
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume
+from manager.store.keyed_changes import insert
 from manager.view import View
-from shoal.model.changes import Change, Create
+from shoal.model.changes import Change
 from shoal.model.errors import FailedPrecondition
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.replication.requests import Action, VolumeRequest
@@ -57,7 +58,7 @@ async def replicate(tools: JobTools, volume: RestoredVolume, labels: Mapping[str
             size=initial_size(labels),
             labels=labels,
         )
-        return [Create(request)]
+        return [insert(request)]
 
     def has_ended() -> bool:
         request = view.keyed(VolumeRequest, name)
@@ -67,7 +68,7 @@ async def replicate(tools: JobTools, volume: RestoredVolume, labels: Mapping[str
         view, lambda: has_plain_volume(view, volume.node_id, name), _REPORT_SECONDS
     )
     try:
-        await tools.write("restore", decide)
+        await tools.commit.write_decided("restore", decide)
     except FailedPrecondition as error:
         return _stays_plain(name, str(error))
     if not await wait_until(view, has_ended, _CONVERSION_SECONDS):

@@ -102,7 +102,7 @@ class RestoreJob:
                 raise Conflict("the restore was cancelled")
             return [Update(replace(stored, **fields)), *others()]
 
-        await self._tools.write("restore", decide)
+        await self._tools.commit.write_decided("restore", decide)
         self._restore = replace(self._restore, **fields)
 
     async def _step(self, text: str, **fields: object) -> None:

@@ -31,10 +31,10 @@ from manager.backup.volumes.status import (
     record_of,
     schedule_of,
 )
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, edit, put
 from manager.view import View, primary_of
 from shoal.model.backup import MANUAL, SCHEDULED
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Update
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import utc_text
@@ -138,18 +138,17 @@ class BackupJob:
             record = self._tools.memory.keyed(VolumeBackupRecord, self._volume.key)
             return [] if record is None else [Update(ended(record)), *also()]
 
-        await self._tools.write(f"progress of {VolumeBackupRecord.table}", decide)
-
-    def _doubting(self, at: datetime, doubts: Sequence[str]) -> list[Change]:
-        """Return the change that stores a new backup's doubts, in place of the last one's."""
-        key, reason = self._volume.key, "; ".join(doubts)[:MAX_MESSAGE]
-        if (before := self._tools.memory.keyed(BackupDoubt, key)) is not None:
-            after = replace(before, backup_at=at, reason=reason)
-            return [Update(after) if doubts else Delete(before)]
-        new = BackupDoubt(
-            id=BackupDoubt.id_for(key), created_at=at, backup_at=at, reason=reason
+        await self._tools.commit.write_decided(
+            f"progress of {VolumeBackupRecord.table}", decide
         )
-        return [Create(new)] if doubts else []
+
+    def _doubting(self, at: datetime, doubts: Sequence[str]) -> Sequence[Change]:
+        """Return the change that stores a new backup's doubts, in place of the last one's."""
+        view, key = self._tools.memory, self._volume.key
+        if not doubts:
+            return delete(view, BackupDoubt, key)
+        reason = "; ".join(doubts)[:MAX_MESSAGE]
+        return edit(view, BackupDoubt, key, at, backup_at=at, reason=reason)
 
     async def _mark_storage(self) -> None:
         async with self._marking:

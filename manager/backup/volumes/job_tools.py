@@ -1,6 +1,6 @@
 """What the leader's backup and restore jobs work with."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import TypeVar
 
 import structlog
@@ -13,8 +13,8 @@ from manager.control.store_writer import StoreWriter
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.changes import Change, Group, Update
-from shoal.model.errors import ClusterError, Unavailable, first_of
+from shoal.model.changes import Change, Update
+from shoal.model.errors import ClusterError, first_of
 from shoal.model.objects import KeyedObject
 
 _log = structlog.get_logger(__name__)
@@ -22,7 +22,6 @@ _log = structlog.get_logger(__name__)
 K = TypeVar("K", bound=KeyedObject)
 
 MAX_MESSAGE = 1000
-_ATTEMPTS = 20
 
 
 class JobTools(Struct, frozen=True, kw_only=True):
@@ -41,17 +40,6 @@ class JobTools(Struct, frozen=True, kw_only=True):
         cluster = self.memory.cluster()
         return cluster.id if cluster is not None else ""
 
-    async def write(self, reason: str, decide: Callable[[], Sequence[Change]]) -> None:
-        """Write changes together; decide them again after a conflict."""
-        for _ in range(_ATTEMPTS):
-            if not (changes := tuple(decide())):
-                return
-            outcome = await self.commit.commit([Group(changes, reason)])
-            await self.memory.wait_for(outcome.revision)
-            if not outcome.conflicts:
-                return
-        raise Unavailable(f"the store did not accept a change: {reason}")
-
     async def update(self, kind: type[K], name: str, change: Callable[[K], K]) -> None:
         """Change a record, unless it is gone."""
 
@@ -60,7 +48,7 @@ class JobTools(Struct, frozen=True, kw_only=True):
             after = change(before) if before is not None else None
             return [Update(after)] if after is not None and after != before else []
 
-        await self.write(f"progress of {kind.table}", decide)
+        await self.commit.write_decided(f"progress of {kind.table}", decide)
 
 
 def failure_text(error: Exception) -> str:

@@ -35,9 +35,7 @@ class ManagerStore:
         return await self.write_groups([Group(changes)])
 
     async def write_groups(self, groups: Sequence[Group]) -> Outcome:
-        outcome = await self.commit.commit(groups)
-        await self.memory.wait_for(outcome.revision)
-        return outcome
+        return await self.commit.write(groups)
 
     async def create(self, *objects: StoredObject) -> None:
         outcome = await self.write(*(Create(obj) for obj in objects))

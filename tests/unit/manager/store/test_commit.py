@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from manager.store.codec import encode
-from manager.store.commit import BATCH_OPS, Commit, Outcome, Prepared, fold, merge, write
+from manager.store.commit import BATCH_OPS, Commit, Outcome, Prepared, fold, merge, send_batches
 from manager.store.kv import Compare, ModRevisionIs, Op, OutcomeUnknown, Put, TxnResult
 from shoal.model.changes import Create, Delete, Group, Update
 from shoal.model.errors import Unavailable
@@ -287,34 +287,36 @@ def prepared(position: int, keys: int = 1, size: int = 1) -> Prepared:
 async def test_groups_are_packed_up_to_the_limits_and_never_split() -> None:
     store = Recorder()
     half = BATCH_OPS // 2
-    await write(store, (), [prepared(0, half), prepared(1, half), prepared(2, BATCH_OPS + 1)])
+    await send_batches(
+        store, (), [prepared(0, half), prepared(1, half), prepared(2, BATCH_OPS + 1)]
+    )
     assert [len(ops) for ops in store.sent] == [2 * half, BATCH_OPS + 1]
     store = Recorder()
-    await write(store, (), [prepared(n, size=600_000) for n in range(3)])
+    await send_batches(store, (), [prepared(n, size=600_000) for n in range(3)])
     assert [len(ops) for ops in store.sent] == [2, 1]
 
 
 async def test_empty_write_sends_no_transaction() -> None:
     store = Recorder()
-    assert (await write(store, (), [])).revision == 0
+    assert (await send_batches(store, (), [])).revision == 0
     assert store.sent == []
 
 
 async def test_store_error_on_first_transaction_is_raised() -> None:
     with pytest.raises(Unavailable, match="gone"):
-        await write(Recorder(Unavailable("gone")), (), [prepared(0)])
+        await send_batches(Recorder(Unavailable("gone")), (), [prepared(0)])
 
 
 async def test_groups_after_a_store_error_are_reported_as_conflicts() -> None:
     """The groups before it are written, so the caller must wait until memory shows them."""
     store = Recorder(True, Unavailable("gone"))
-    outcome = await write(store, (), [prepared(n, BATCH_OPS) for n in range(3)])
+    outcome = await send_batches(store, (), [prepared(n, BATCH_OPS) for n in range(3)])
     assert outcome == Outcome(11, frozenset({1, 2}))
 
 
 async def test_store_error_while_bisecting_reports_the_rest_as_conflicts() -> None:
     store = Recorder(False, True, Unavailable("gone"))
-    outcome = await write(store, (), [prepared(n) for n in range(4)])
+    outcome = await send_batches(store, (), [prepared(n) for n in range(4)])
     assert outcome.conflicts == {2, 3}
 
 
@@ -413,5 +415,5 @@ async def test_a_leader_does_not_conflict_with_its_own_earlier_transaction() -> 
             group.compares[:] = [ModRevisionIs(b"service", 0)]
         for group in (groups[0], groups[2]):
             group.ops.append(Put(b"service", b""))
-        outcome = await write(store.kv.txn, [ModRevisionIs(b"leader", 0)], groups)
+        outcome = await send_batches(store.kv.txn, [ModRevisionIs(b"leader", 0)], groups)
     assert outcome.conflicts == {2}
