@@ -2,7 +2,6 @@
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from shlex import join
 
 from manager.apps.plan.placement.groups import Candidate, Grouping, Reason
 from manager.apps.plan.placement.members import Member
@@ -10,6 +9,7 @@ from manager.apps.plan.placement.path_rules import node_names
 from manager.apps.specs.member_readiness import UNCHECKED_WAIT, lacks_check
 from manager.apps.volumes.bind_volumes import bind_volumes
 from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
+from manager.orchestration.scheduler.volume_groups import move_command
 from manager.view import View, adopted_volumes
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.apps.member_label import CLUSTER_KEY, NO_GROUP
@@ -112,8 +112,9 @@ class MemberReport:
                     f"stop {name}, copy {', '.join(paths)} to {to} (rsync -a), rename the"
                     " original, and deploy again"
                 )
-            if volumes := self._grouping.volume_nodes(member):
-                steps.append(f"`shoal volume move {join(volumes)} --to {to}`")
+            source = self._view.node(self._nodes[member.name])
+            if source is not None and (volumes := self._grouping.volume_nodes(member)):
+                steps.append(f"`{move_command(self._view, volumes, source, to)}`")
             elif self._adopts(member) and not paths:
                 steps.append(
                     f"give {name} the constraint node.hostname=={to}, which leaves the data of"

@@ -167,6 +167,15 @@ async def test_volumes_on_one_node_stay_and_the_warning_has_the_moves(shop: AppC
 
 
 @simulated
+async def test_move_of_a_member_includes_the_volume_of_its_sidecar(shop: AppCluster):
+    sidecar = service(volume("logs"), network_mode="service:kv3")
+    await shop.deploy(app(**members(**CHECKED, **NO_GROUP), shipper=sidecar))
+    await shop.deploy(app(**members(**CHECKED), shipper=sidecar))
+    [warning] = warnings(shop)
+    assert "`shoal volume move shop_kv3 shop_logs --to " in warning
+
+
+@simulated
 async def test_constraints_and_a_shared_volume_win(shop: AppCluster):
     await shop.deploy(app(**members(on="m2"), **members(name="es", shared=[volume("certs")])))
     assert hosts(shop, *KV) == {"m2"}
