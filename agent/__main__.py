@@ -6,7 +6,6 @@ development. Containers keep running when the agent stops.
 
 import argparse
 import asyncio
-import os
 import random
 import signal
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
@@ -46,8 +45,6 @@ from agent.disk.damage_review import DamageReview
 from agent.disk.state_files import StateFiles
 from agent.engine.container_shares import watch_container_shares
 from agent.engine.engine import Engine, EngineSettings
-from agent.engine.grace_periods import grace_at_shutdown, spare_seconds
-from agent.floating_ip.task_controller import await_handover
 from agent.git.leftovers import remove_git_jobs
 from agent.image_cleanup.garbage_collection import ImageGarbageCollector, disk_usage_percent
 from agent.image_cleanup.old_deploy_images import OldDeployImages
@@ -73,13 +70,14 @@ from agent.settings import (
     installed_runtimes,
     plugin_settings,
 )
+from agent.shutdown import END_SECONDS, exit_after, shut_down, stop_containers
 from agent.task_delays import cancel_waits
 from agent.volumes.local_driver import Volumes
 from shoal.common import log as logging
 from shoal.common.aio.dedicated_thread import resolve_names_in_dedicated_threads
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.stalls import watching_stalls
-from shoal.common.clock import Clock, SystemClock, monotonic
+from shoal.common.clock import Clock, SystemClock
 from shoal.common.cluster.vital_files import repair_vital_files
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -92,19 +90,14 @@ from shoal.common.host.state_layout import keep_directories
 from shoal.common.host.supervisor_client import SupervisorClient
 from shoal.common.host.supervisor_messages import (
     MACHINE_SHUTDOWN_SIGNAL,
-    STOP_CONTAINERS_SECONDS,
 )
 from shoal.common.linux.background_work import ranking_work_below
 from shoal.common.linux.process_memory import STARTUP_SECONDS, StartupMemory
 from shoal.model.errors import ClusterError
-from shoal.model.shutdowns import MAX_STOP_CONTAINERS_SECONDS
 
 _log = structlog.get_logger(__name__)
 
 _NO_CONTROL = -1
-_END_SECONDS = 8.0
-_VOLUME_SECONDS = 20.0  # to unmount replicated volumes, while the network is still up
-_AFTER_GRACE_SECONDS = 20.0  # for SIGKILL to work, and for plugins to stop
 
 
 def main(config: HostConfig, control_fd: int) -> None:
@@ -148,21 +141,16 @@ async def _run(config: AgentConfig, control_fd: int) -> None:
     loop.add_signal_handler(MACHINE_SHUTDOWN_SIGNAL, stop_all)
     async with AsyncExitStack() as stack:
         stack.enter_context(watching_stalls())
-        stop_containers = await _serve(config, control_fd, stack)
+        shut_down_machine = await _serve(config, control_fd, stack)
         _log.info("agent is ready", socket=str(config.socket))
         await stopping.wait()
         shutting_down = machine_shutdown.is_set()
         _log.info("agent stops", containers="stopped too" if shutting_down else "keep running")
         if shutting_down:
-            await stop_containers()
+            await shut_down_machine()
         else:
-            _exit_after(_END_SECONDS)
+            exit_after(END_SECONDS)
         cancel_waits()
-
-
-def _exit_after(seconds: float) -> None:
-    """Force an exit after `seconds`, in case a component hangs."""
-    asyncio.get_running_loop().call_later(seconds, os._exit, 1)
 
 
 async def _serve(
@@ -219,8 +207,8 @@ async def _serve(
     if supervisor is not None:
         await supervisor.ready()
     stack.callback(gateway.stop_waiting)
-    stop = partial(_stop_containers, engine, replication, supervisor, running["membership"])
-    return partial(_shut_down, nodes, membership, engine, supervisor, stop)
+    stop = partial(stop_containers, engine, replication, supervisor, running["membership"])
+    return partial(shut_down, nodes, membership, engine, supervisor, stop)
 
 
 def _state_files(config: AgentConfig) -> StateFiles:
@@ -396,65 +384,6 @@ def _start_background(
     for task in running.values():
         stack.callback(task.cancel)
     return running
-
-
-async def _shut_down(
-    nodes: ClusterAgentFactory,
-    membership: HostCluster,
-    engine: Engine,
-    supervisor: SupervisorClient | None,
-    stop: Callable[[float], Awaitable[None]],
-) -> None:
-    """Let the managers move this node's tasks, then stop what is left.
-
-    The session stays open for tasks in their grace period: without it the node would count as
-    down, and their replacements and replicated volumes would not wait for them.
-    """
-    nodes.machine.is_shutting_down = True
-    limit = MAX_STOP_CONTAINERS_SECONDS
-    if (agent := membership.agent) is not None and not membership.removed:
-        if not await agent.wait_for_moves() and (spare := spare_seconds(engine.registry)):
-            await _ask_for_time(
-                supervisor, spare + STOP_CONTAINERS_SECONDS + _AFTER_GRACE_SECONDS
-            )
-            began = monotonic()
-            await agent.wait_for_moves(spare)
-            limit -= min(spare, monotonic() - began)
-        await await_handover(nodes.floating)
-    await stop(limit)
-
-
-async def _ask_for_time(supervisor: SupervisorClient | None, seconds: float) -> None:
-    if supervisor is not None:
-        try:
-            await supervisor.need_time(seconds)
-        except ClusterError as error:
-            _log.warning("shutdown may not wait for containers", reason=str(error))
-
-
-async def _stop_containers(
-    engine: Engine,
-    replication: HostReplication,
-    supervisor: SupervisorClient | None,
-    membership: "asyncio.Task[None]",
-    limit: float,
-) -> None:
-    """Close the session; stop containers within `limit` seconds, then volumes."""
-    membership.cancel()
-    graces = (grace_at_shutdown(c, limit) for c in engine.registry if c.state.running)
-    grace = max(graces, default=0)
-    for_volumes = _VOLUME_SECONDS if replication.report().copies else 0
-    seconds = max(STOP_CONTAINERS_SECONDS, grace + _AFTER_GRACE_SECONDS + for_volumes)
-    _exit_after(seconds + _END_SECONDS)
-    if seconds > STOP_CONTAINERS_SECONDS:
-        await _ask_for_time(supervisor, seconds)
-    await asyncio.wait([membership], timeout=_END_SECONDS / 2)
-    async with asyncio.TaskGroup() as group:
-        stopped = group.create_task(engine.stop_for_shutdown(limit), name="stop containers")
-        # A container that writes to a stalled volume cannot die until the volume is stopped.
-        await asyncio.wait([stopped], timeout=grace + _AFTER_GRACE_SECONDS / 4)
-        await replication.shut_down(_VOLUME_SECONDS)
-    await engine.managed_plugins.plugins.stop_for_shutdown()
 
 
 def _image_cleanup(

@@ -22,41 +22,27 @@ from manager.dispatcher.assignments import TaskAssignments
 from manager.dispatcher.connection_draining import AppliedProgress
 from manager.dispatcher.deferred_changes import DeferredChanges
 from manager.dispatcher.manager_lease import ManagerLease
-from manager.store.codec import RoutesRecord, encode
+from manager.dispatcher.report_writes import report_writes
+from manager.store.codec import encode
 from manager.store.keys import (
     ROOT,
     describe_key,
-    machine_key,
-    mesh_report_key,
-    replication_key,
-    routes_key,
     session_key,
-    volume_details_key,
-    volumes_key,
-    written_volumes_key,
 )
 from manager.store.kv import KV, DeleteRange, ModRevisionIs, Op, Put, ValueIs
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from manager.view import mesh_of
 from shoal.common.aio.stalls import awake_timeout, stalled_since
 from shoal.common.clock import Clock, monotonic
 from shoal.model.assignment import Assignments, Stamp
 from shoal.model.errors import PermissionDenied, Unavailable
-from shoal.model.formats.addresses import is_subnet
 from shoal.model.ids import IdSource, NodeID
-from shoal.model.mesh import MeshReport, NodeMeshReport
+from shoal.model.mesh import MeshReport
 from shoal.model.objects import NodeReport, NodeSession
-from shoal.model.replication.reports import NodeReplication
-from shoal.model.shutdowns import MachineReport, NodeMachine
-from shoal.model.validate.mesh import usable_report
+from shoal.model.shutdowns import MachineReport
 from shoal.model.volumes.locations import (
     HostVolumes,
-    NodeVolumeDetails,
-    NodeVolumes,
-    VolumeReport,
 )
-from shoal.model.volumes.written_volumes import NodeWrittenVolumes
 
 _log = structlog.get_logger(__name__)
 
@@ -240,10 +226,18 @@ class Sessions:
             await self._admission.admit(node, caller)
         self._opening[node] = self._opening.get(node, 0) + 1
         try:
-            writes = _report_writes(node, report, routes, shares_images, volumes)
-            writes += self._mesh_writes(node, mesh) + self._replication_writes(node, volumes)
             identity = self._ids.new()
-            writes += self._machine_writes(node, identity, machine)
+            writes = report_writes(
+                self._memory,
+                node,
+                identity,
+                report,
+                routes,
+                volumes,
+                mesh,
+                machine,
+                shares_images=shares_images,
+            )
             session = await self._open_session(node, identity, writes, lease)
             session.note_machine(machine)
             session.reported = writes
@@ -261,13 +255,13 @@ class Sessions:
         return cluster.incarnation if cluster is not None else 0
 
     async def _open_session(
-        self, node: NodeID, identity: str, report_writes: Sequence[Put], lease: int
+        self, node: NodeID, identity: str, reports: Sequence[Put], lease: int
     ) -> AgentSession:
         """Write the session's key and the node's report, and open the session."""
         record = NodeSession(manager=self._manager, session=identity, since=self.clock.now())
         stored_key = StoredKey(session_key(node).encode(), encode(record), lease, 0.0)
         try:
-            revision = await self._write(node, report_writes, stored_key)
+            revision = await self._write(node, reports, stored_key)
         except BaseException:
             # The key may be in the store already, or be written later: delete it.
             until = monotonic() + UNKNOWN_OUTCOME_SECONDS
@@ -281,9 +275,7 @@ class Sessions:
         _log.info("agent connected", node=node, session=identity)
         return session
 
-    async def _write(
-        self, node: NodeID, report_writes: Sequence[Put], session: StoredKey
-    ) -> int:
+    async def _write(self, node: NodeID, reports: Sequence[Put], session: StoredKey) -> int:
         """Store the session's key if the node is a member; return the revision."""
         while True:
             known = self._memory.node(node)
@@ -294,7 +286,7 @@ class Sessions:
             ops: list[Op] = [Put(session.key, session.value, session.lease)]
             ops.extend(
                 put
-                for put in report_writes
+                for put in reports
                 if (part := self._memory.part(put.key.decode())) is None
                 or (part.raw or encode(part.record)) != put.value
             )
@@ -314,10 +306,17 @@ class Sessions:
         machine: MachineReport | None = None,
     ) -> None:
         """Store a changed node description, unless the node has a newer session."""
-        writes = _report_writes(session.node, report, routes, session.shares_images, volumes)
-        writes += self._mesh_writes(session.node, mesh)
-        writes += self._replication_writes(session.node, volumes)
-        writes += self._machine_writes(session.node, session.id, machine)
+        writes = report_writes(
+            self._memory,
+            session.node,
+            session.id,
+            report,
+            routes,
+            volumes,
+            mesh,
+            machine,
+            shares_images=session.shares_images,
+        )
         await self._kv.txn(
             (ModRevisionIs(session_key(session.node).encode(), session.revision),),
             tuple(put for put in writes if put not in session.reported),
@@ -328,34 +327,6 @@ class Sessions:
     async def catch_up(self) -> None:
         """Wait until memory has all that the store's quorum has written."""
         await self._barrier.wait()
-
-    def _mesh_writes(self, node: NodeID, report: MeshReport | None) -> list[Put]:
-        """Return the write of a node's own mesh report, validated and limited in size."""
-        if report is None or (settings := mesh_of(self._memory)) is None:
-            return []
-        usable = usable_report(report, settings.subnet)
-        record = NodeMeshReport(id=NodeMeshReport.id_for(node), report=usable)
-        return [Put(mesh_report_key(node).encode(), encode(record))]
-
-    def _replication_writes(self, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
-        """Return the write of a node's replication report; a downgraded agent's is emptied."""
-        report = volumes.replication if volumes is not None else None
-        if report is None and self._memory.keyed(NodeReplication, node) is None:
-            return []
-        record = NodeReplication(
-            id=NodeReplication.id_for(node), report=report, incarnation=self._incarnation()
-        )
-        return [Put(replication_key(node).encode(), encode(record))]
-
-    def _machine_writes(
-        self, node: NodeID, session: str, report: MachineReport | None
-    ) -> list[Put]:
-        """Return the write of a node's machine report; a downgraded agent's is emptied."""
-        if report is None and self._memory.keyed(NodeMachine, node) is None:
-            return []
-        session = session if report is not None and report.is_shutting_down else ""
-        record = NodeMachine(id=NodeMachine.id_for(node), report=report, session=session)
-        return [Put(machine_key(node).encode(), encode(record))]
 
     async def leave(self, node: NodeID) -> None:
         """Record that the node left the cluster, and close its session if it is here.
@@ -456,28 +427,3 @@ class Sessions:
         """End every session: this manager has lost its lease."""
         for session in self._open.values():
             session.end()
-
-
-def _report_writes(
-    node: NodeID,
-    report: NodeReport,
-    routes: Sequence[str],
-    shares_images: bool,
-    volumes: HostVolumes | None,
-) -> list[Put]:
-    """Return the writes that store what a node reports about itself."""
-    known = RoutesRecord(routes=tuple(filter(is_subnet, routes)), shares_images=shares_images)
-    writes = [
-        Put(describe_key(node).encode(), encode(report)),
-        Put(routes_key(node).encode(), encode(known)),
-    ]
-    if volumes is not None:
-        names = VolumeReport(local=volumes.local, other=volumes.other)
-        record = NodeVolumes(id=NodeVolumes.id_for(node), report=names)
-        details = NodeVolumeDetails(id=NodeVolumeDetails.id_for(node), details=volumes.details)
-        writes.append(Put(volumes_key(node).encode(), encode(record)))
-        writes.append(Put(volume_details_key(node).encode(), encode(details)))
-    if volumes is not None and volumes.written:  # what an earlier report says stays true
-        written = NodeWrittenVolumes(id=NodeWrittenVolumes.id_for(node), names=volumes.written)
-        writes.append(Put(written_volumes_key(node).encode(), encode(written)))
-    return writes

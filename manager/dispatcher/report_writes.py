@@ -1,0 +1,109 @@
+"""The writes that store what a node reports about itself. Pure."""
+
+from collections.abc import Sequence
+
+from manager.store.codec import RoutesRecord, encode
+from manager.store.keys import (
+    describe_key,
+    machine_key,
+    mesh_report_key,
+    replication_key,
+    routes_key,
+    volume_details_key,
+    volumes_key,
+    written_volumes_key,
+)
+from manager.store.kv import Put
+from manager.view import View, mesh_of
+from shoal.model.formats.addresses import is_subnet
+from shoal.model.ids import NodeID
+from shoal.model.mesh import MeshReport, NodeMeshReport
+from shoal.model.objects import NodeReport
+from shoal.model.replication.reports import NodeReplication
+from shoal.model.shutdowns import MachineReport, NodeMachine
+from shoal.model.validate.mesh import usable_report
+from shoal.model.volumes.locations import (
+    HostVolumes,
+    NodeVolumeDetails,
+    NodeVolumes,
+    VolumeReport,
+)
+from shoal.model.volumes.written_volumes import NodeWrittenVolumes
+
+
+def report_writes(  # noqa: PLR0913 - the parts of one message
+    view: View,
+    node: NodeID,
+    session: str,
+    report: NodeReport,
+    routes: Sequence[str],
+    volumes: HostVolumes | None,
+    mesh: MeshReport | None,
+    machine: MachineReport | None,
+    *,
+    shares_images: bool,
+) -> list[Put]:
+    return [
+        *_description_writes(node, report, routes, shares_images, volumes),
+        *_mesh_writes(view, node, mesh),
+        *_replication_writes(view, node, volumes),
+        *_machine_writes(view, node, session, machine),
+    ]
+
+
+def _description_writes(
+    node: NodeID,
+    report: NodeReport,
+    routes: Sequence[str],
+    shares_images: bool,
+    volumes: HostVolumes | None,
+) -> list[Put]:
+    """Return the writes that store a node's description, routes and volumes."""
+    known = RoutesRecord(routes=tuple(filter(is_subnet, routes)), shares_images=shares_images)
+    writes = [
+        Put(describe_key(node).encode(), encode(report)),
+        Put(routes_key(node).encode(), encode(known)),
+    ]
+    if volumes is not None:
+        names = VolumeReport(local=volumes.local, other=volumes.other)
+        record = NodeVolumes(id=NodeVolumes.id_for(node), report=names)
+        details = NodeVolumeDetails(id=NodeVolumeDetails.id_for(node), details=volumes.details)
+        writes.append(Put(volumes_key(node).encode(), encode(record)))
+        writes.append(Put(volume_details_key(node).encode(), encode(details)))
+    if volumes is not None and volumes.written:  # what an earlier report says stays true
+        written = NodeWrittenVolumes(id=NodeWrittenVolumes.id_for(node), names=volumes.written)
+        writes.append(Put(written_volumes_key(node).encode(), encode(written)))
+    return writes
+
+
+def _mesh_writes(view: View, node: NodeID, report: MeshReport | None) -> list[Put]:
+    """Return the write of a node's own mesh report, validated and limited in size."""
+    if report is None or (settings := mesh_of(view)) is None:
+        return []
+    usable = usable_report(report, settings.subnet)
+    record = NodeMeshReport(id=NodeMeshReport.id_for(node), report=usable)
+    return [Put(mesh_report_key(node).encode(), encode(record))]
+
+
+def _replication_writes(view: View, node: NodeID, volumes: HostVolumes | None) -> list[Put]:
+    """Return the write of a node's replication report; a downgraded agent's is emptied."""
+    report = volumes.replication if volumes is not None else None
+    if report is None and view.keyed(NodeReplication, node) is None:
+        return []
+    cluster = view.cluster()
+    incarnation = cluster.incarnation if cluster is not None else 0
+    record = NodeReplication(
+        id=NodeReplication.id_for(node), report=report, incarnation=incarnation
+    )
+    return [Put(replication_key(node).encode(), encode(record))]
+
+
+def _machine_writes(
+    view: View, node: NodeID, session: str, report: MachineReport | None
+) -> list[Put]:
+    """Return the write of a node's machine report; a downgraded agent's is emptied."""
+    if report is None and view.keyed(NodeMachine, node) is None:
+        return []
+    session = session if report is not None and report.is_shutting_down else ""
+    record = NodeMachine(id=NodeMachine.id_for(node), report=report, session=session)
+    return [Put(machine_key(node).encode(), encode(record))]
