@@ -43,6 +43,7 @@ from shoal.common.cluster.rpc import Access, bind, server
 from shoal.common.host.config import HostConfig
 from shoal.common.pki.certificates import Peer, Role
 from shoal.model.errors import PermissionDenied
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeRole
 
@@ -135,9 +136,7 @@ class ActiveManager:
         listen_address = self._listen_address()
         bind(
             grpc_server,
-            f"[{listen_address}]:{self._config.port}"
-            if ":" in listen_address
-            else f"{listen_address}:{self._config.port}",
+            host_and_port(listen_address, self._config.port),
             identity,
         )
         await grpc_server.start()

@@ -31,6 +31,7 @@ from agent.runtime.oci import cdi, resources, rootfs
 from agent.runtime.oci.bundle import oci_config
 from agent.runtime.oci.capabilities import capabilities
 from agent.runtime.oci.host_limits import check_ulimits
+from agent.runtime.oci.mounts import TMPFS_DEFAULTS
 from agent.runtime.oci.process_spec import ExecRequest, exec_process
 from agent.runtime.oci.request import ContainerRequest, ResolvedDevice, ResolvedMount
 from agent.runtime.oci.seccomp import compile_profile, default_profile, parse_profile
@@ -44,7 +45,6 @@ from shoal.model.container import BindOptions, HostConfig
 from shoal.model.linux import CAPABILITIES
 
 ROOT = "fs"
-_TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")
 
 
 class HostFeatures(msgspec.Struct, frozen=True, kw_only=True):
@@ -365,7 +365,7 @@ def _host_config_with_tmpfs(record: Record) -> HostConfig:
     return msgspec.structs.replace(
         record.host_config,
         tmpfs={
-            mount.destination: ",".join(mount.options or _TMPFS_DEFAULTS)
+            mount.destination: ",".join(mount.options or TMPFS_DEFAULTS)
             for mount in record.tmpfs
         },
         mounts=(),

@@ -41,7 +41,10 @@ _DISCARDED: dict[str, tuple[Any, str]] = {
     ),
 }
 """For each limit that a kernel may lack: the value that replaces it, and the warning."""
-_UNSET = (None, False, 0, -1, ())
+_UNSET: dict[str, tuple[Any, ...]] = dict.fromkeys(_DISCARDED, (None, 0, -1, ())) | {
+    "memory_swappiness": (None, -1)
+}
+"""The values with which a client asks for no limit."""
 
 
 class Machine(msgspec.Struct, frozen=True, kw_only=True):
@@ -64,9 +67,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True):
 
 def without_unsupported(host: HostConfig, machine: Machine) -> tuple[HostConfig, list[str]]:
     """Return the configuration without limits that the kernel lacks, and a warning for each."""
-    requested = [field for field in _DISCARDED if getattr(host, field) not in _UNSET]
-    if host.memory_swappiness == 0:  # the only limit for which 0 is a value
-        requested.append("memory_swappiness")
+    requested = [field for field in _DISCARDED if getattr(host, field) not in _UNSET[field]]
     unsupported = [field for field in requested if field in machine.unsupported_limits]
     replacements = {field: _DISCARDED[field][0] for field in unsupported}
     if "memory" in unsupported and "memory_swap" in unsupported:

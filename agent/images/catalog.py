@@ -66,7 +66,7 @@ class ImageRecord(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
         return (self.manifest, *self.earlier_manifests)
 
     @property
-    def needs(self) -> tuple[str, ...]:
+    def built_from(self) -> tuple[str, ...]:
         """The ids of its parent and its stages, each once."""
         return self.stages if self.parent in ("", *self.stages) else (self.parent, *self.stages)
 
@@ -106,10 +106,7 @@ class Catalog:
 
     def has_children(self, image_id: str) -> bool:
         """Whether this image is the parent or a build stage of another image."""
-        return any(
-            record.parent == image_id or image_id in record.stages
-            for record in self.records.values()
-        )
+        return any(image_id in record.built_from for record in self.records.values())
 
     def with_stages(self, image_id: str, stages: Iterable[str]) -> "Catalog":
         """Return the catalog with an image's build stages recorded."""
@@ -135,19 +132,23 @@ class Catalog:
             if record.id == other:
                 return True
             seen.add(record.id)
-            waiting += record.needs
+            waiting += record.built_from
         return False
 
     def unneeded_origins(
         self, record: ImageRecord, is_used: Callable[[str], object]
     ) -> list[ImageRecord]:
         """Return the unnamed parents and stages that only this image needs, children first."""
-        children = Counter(origin for each in self.records.values() for origin in each.needs)
+        children = Counter(
+            origin for each in self.records.values() for origin in each.built_from
+        )
         found, waiting = list[ImageRecord](), [record]
         while waiting:
             found.append(waiting.pop())
-            children.subtract(found[-1].needs)
-            orphans = [self.records.get(key) for key in found[-1].needs if not children[key]]
+            children.subtract(found[-1].built_from)
+            orphans = [
+                self.records.get(key) for key in found[-1].built_from if not children[key]
+            ]
             waiting += [r for r in orphans if r and not (r.tags or r.digests or is_used(r.id))]
         return found[1:]
 

@@ -7,6 +7,8 @@ from pathlib import Path
 import msgspec
 from typing_extensions import override
 
+from shoal.model.formats.addresses import host_and_port
+
 _LISTEN, _ACCEPTS_CONNECTIONS = "0A", "00010000"
 _OWN_DNS = IPv4Address("127.0.0.11")
 
@@ -19,8 +21,7 @@ class Listener(msgspec.Struct, frozen=True):
 
     @override
     def __str__(self) -> str:
-        host = f"[{self.address}]" if isinstance(self.address, IPv6Address) else self.address
-        return f"{host}:{self.port}"
+        return host_and_port(str(self.address), self.port)
 
 
 def tcp_listeners(pid: int) -> list[Listener]:

@@ -14,6 +14,7 @@ from ipaddress import IPv4Address, IPv4Network
 
 import msgspec
 
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.ids import NodeID
 from shoal.model.objects import TunnelKey
 
@@ -78,14 +79,10 @@ def peer_config(peers: Iterable[TunnelPeer]) -> str:
                 "[Peer]",
                 f"PublicKey = {key.public_key}",
                 f"AllowedIPs = {inner_address(peer.subnet, key.slot)}/32",
-                f"Endpoint = {_endpoint(peer.underlay, key.port)}",
+                f"Endpoint = {host_and_port(peer.underlay, key.port)}",
                 f"PersistentKeepalive = {KEEPALIVE_SECONDS}",
             ]
     return "".join(f"{line}\n" for line in lines)
-
-
-def _endpoint(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
 
 
 class TunnelRoutes(msgspec.Struct, frozen=True, kw_only=True):

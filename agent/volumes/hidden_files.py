@@ -17,12 +17,11 @@ from agent.disk.overlay_attributes import OPAQUE
 from agent.runtime.oci.rootfs import open_inside
 from agent.volumes.seeding.entries import ROOT, child_of
 from shoal.common.clock import monotonic
-from shoal.model.volumes.database_files import Databases
+from shoal.model.volumes.database_files import SINGLE_FILE_SUFFIXES, Databases
 
 _CHUNK = 1 << 18
 _SAMPLE = 2000
 """How many names of a volume are searched for a database, nearest to its root first."""
-_DATABASE_FILES = (".db", ".duckdb", ".rdb", ".sqlite", ".sqlite3")
 
 
 class HiddenFiles:
@@ -51,7 +50,7 @@ class HiddenFiles:
         for name in names:
             if monotonic() > self._deadline:
                 return
-            if name.endswith(_DATABASE_FILES) or databases.containing(name) is not None:
+            if name.endswith(SINGLE_FILE_SUFFIXES) or databases.containing(name) is not None:
                 continue
             if any(PurePosixPath(name).is_relative_to(path) for path in covered):
                 continue

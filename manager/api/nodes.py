@@ -20,13 +20,13 @@ from manager.view import View, contact_address_of, mesh_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID
 from shoal.model.objects import Cluster, Network, Node
 from shoal.model.spec.node import NodeSpec
 from shoal.model.states import Availability
 from shoal.model.subnet_conflicts import RouteConflicts
-from shoal.model.validate.mesh import format_endpoint
 
 _Context = tuple[Cluster | None, NodeID | None, RouteConflicts]
 """Data needed to render a node: the cluster, its leader, and host route conflicts."""
@@ -119,7 +119,7 @@ def _with_join_address(view: View, node: Node) -> Node:
     if mesh is None or not mesh.is_join_port_open or node.manager is None:
         return node
     port = int(node.manager.addr.rpartition(":")[2])
-    outside = format_endpoint(contact_address_of(view, node), port)
+    outside = host_and_port(contact_address_of(view, node), port)
     return replace(node, manager=replace(node.manager, addr=outside))
 
 

@@ -37,6 +37,7 @@ from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.built_steps import BuiltStep
 from shoal.model.capabilities import Capability
 from shoal.model.errors import ClusterError
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.formats.image_reference import Reference
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
@@ -402,8 +403,7 @@ class ImageHosts:
             return None
 
     def _address_of(self, host: Node) -> str:
-        address = f"[{host.addr}]" if ":" in host.addr else host.addr
-        return f"{address}:{self._port}"
+        return host_and_port(host.addr, self._port)
 
 
 def _is_worker(node: Node) -> bool:

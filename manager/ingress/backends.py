@@ -14,6 +14,7 @@ from manager.view import View
 from shoal.model.assignment import RoutedPorts
 from shoal.model.canary.records import CANDIDATE_OF_LABEL, is_candidate
 from shoal.model.defaults import endpoint_of, image_of, is_job, is_on_host_network, protocol_of
+from shoal.model.formats.addresses import bracketed
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.ingress.port_readiness import IMAGE_PORT, default_port
 from shoal.model.ingress.routes import routes_of
@@ -92,7 +93,7 @@ def _as_started(
 def _address(view: View, task: Task) -> str:
     node = view.node(task.node_id) if task.node_id is not None else None
     if node is not None and is_on_host_network(task_with_network(view, task).spec):
-        return f"[{node.addr}]" if ":" in node.addr else node.addr
+        return bracketed(node.addr)
     return next(iter(task.status.addresses), "")
 
 

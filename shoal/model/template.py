@@ -212,3 +212,8 @@ def _expand_volume(
         if driver is not None
         else None,
     )
+
+
+def is_per_task(template: str) -> bool:
+    """Whether a template gives another text for each task, even in the same slot."""
+    return ".Task.ID" in template or ".Task.Name" in template

@@ -6,8 +6,9 @@ from functools import lru_cache
 from ipaddress import ip_address, ip_network
 
 from shoal.model.errors import InvalidArgument
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.mesh import MeshPeer, relay_port
-from shoal.model.validate.mesh import canonical_endpoint, format_endpoint, is_in_mesh
+from shoal.model.validate.mesh import canonical_endpoint, is_in_mesh
 
 _PRIVATE = tuple(
     map(
@@ -84,14 +85,14 @@ def direct_endpoints(
 ) -> tuple[str, ...]:
     """Return a peer's direct endpoints; `resolved` has the IP addresses of names."""
     given = [
-        format_endpoint(address, int(endpoint.rpartition(":")[2]))
+        host_and_port(address, int(endpoint.rpartition(":")[2]))
         for endpoint in peer.given_endpoints
         for address in resolved.get(host_of(endpoint), (host_of(endpoint),))
     ]
-    own = [format_endpoint(address, peer.port) for address in peer.own_addresses]
+    own = [host_and_port(address, peer.port) for address in peer.own_addresses]
     # A symmetric NAT shows each host another port, so one for each address is enough.
     seen = {host_of(endpoint): endpoint for endpoint in reversed(peer.seen_endpoints)}
-    forwarded = [format_endpoint(host, peer.port) for host in seen]
+    forwarded = [host_and_port(host, peer.port) for host in seen]
     has_ipv6 = {":" in address for address in own_addresses}
     guessed = [
         endpoint
@@ -129,7 +130,7 @@ def relay_endpoints(
     for relay in sorted(reached, key=lambda r: (is_behind_nat(r), not r.is_manager, r.address)):
         if relay.allows_relay and relay.address != peer.address:
             is_known = relay.has_direct_path(peer)
-            (known if is_known else others).append(format_endpoint(relay.address, port))
+            (known if is_known else others).append(host_and_port(relay.address, port))
     return _turn(known, wall), _turn(others, wall)
 
 

@@ -218,9 +218,6 @@ class ContainerRules:
 
     def _read(self) -> _Table | None:
         """Read the table; None unless it is exactly as this agent would write it."""
-        found: defaultdict[str, list[bytes]] = defaultdict(list)
-        for chain, expressions in nft.read_rules(self._channel, vip_rules.TABLE):
-            found[chain].append(expressions)
         table = _Table({}, set())
         try:
             for kind in vip_rules.FAMILIES.values():
@@ -245,12 +242,11 @@ class ContainerRules:
         newer_rules = _newer_rules() if table.is_complete else []
         if chains != vip_chains | {chain for chain, _ in newer_rules}:
             return None
-        for chain, rule in (*vip_rules.all_rules(table.picks), *newer_rules):
-            there = found[chain]
-            if not there or not nft.same_expressions(rule, there.pop(0)):
-                return None
+        rules = (*vip_rules.all_rules(table.picks), *newer_rules)
+        if not nft.has_rules(self._channel, vip_rules.TABLE, rules):
+            return None
         missing = vip_rules.pick_chains_for(table.vips.values()) - table.picks
-        return table if not missing and not any(found.values()) else None
+        return None if missing else table
 
     def _read_vips(self, kind: Family) -> dict[str, VipState]:
         keys: defaultdict[bytes, dict[int, str]] = defaultdict(dict)

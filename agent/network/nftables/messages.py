@@ -7,6 +7,7 @@ use. `vip_rules` and `pick_chains` build rules with it; a `Channel` sends them.
 
 import errno
 import struct
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from itertools import starmap
@@ -479,3 +480,13 @@ def _includes(wanted: bytes, found: bytes) -> bool:
 
 def _string(raw: bytes) -> str:
     return raw.rstrip(b"\0").decode(errors="replace")
+
+
+def has_rules(channel: Channel, table: str, wanted: Iterable[tuple[str, list[bytes]]]) -> bool:
+    """Whether a table has exactly these rules, in this order within each chain."""
+    found: defaultdict[str, list[bytes]] = defaultdict(list)
+    for chain, expressions in read_rules(channel, table):
+        found[chain].append(expressions)
+    return all(
+        found[chain] and same_expressions(rule, found[chain].pop(0)) for chain, rule in wanted
+    ) and not any(found.values())

@@ -13,7 +13,6 @@ choose the virtual IP. The table is separate from that of `vip_rules`, so that a
 0.4 leaves it in place. `container_rules` sends the messages.
 """
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from agent.network.desired_state import Interface
@@ -31,23 +30,13 @@ _HOOKS = {_ARRIVING: (0, -90), _LOCAL: (3, -90), _LEAVING: (4, 90)}
 def missing_requests(channel: Channel, interfaces: Sequence[Interface]) -> list[Request]:
     """Return requests that recreate the table; none if it is intact or not needed."""
     wanted = list(_rules(interfaces))
-    if not wanted or _is_intact(channel, wanted):
+    if not wanted or nft.has_rules(channel, TABLE, wanted):
         return []
     return [
         *(nft.add_table(TABLE), nft.delete_table(TABLE), nft.add_table(TABLE)),
         *(nft.add_base_chain(TABLE, chain, "nat", *hook) for chain, hook in _HOOKS.items()),
         *(nft.add_rule(TABLE, chain, rule) for chain, rule in wanted),
     ]
-
-
-def _is_intact(channel: Channel, wanted: Sequence[tuple[str, list[bytes]]]) -> bool:
-    found: defaultdict[str, list[bytes]] = defaultdict(list)
-    for chain, expressions in nft.read_rules(channel, TABLE):
-        found[chain].append(expressions)
-    return all(
-        found[chain] and nft.same_expressions(rule, found[chain].pop(0))
-        for chain, rule in wanted
-    ) and not any(found.values())
 
 
 def _rules(interfaces: Sequence[Interface]) -> Iterator[tuple[str, list[bytes]]]:

@@ -8,7 +8,7 @@ from agent.runtime.oci.security import security
 from shoal.model.errors import InvalidArgument
 
 SHM_SIZE = 64 << 20
-_TMPFS = ("noexec", "nosuid", "nodev")
+TMPFS_DEFAULTS = ("noexec", "nosuid", "nodev")
 _FLAGS = ("exec", "suid", "dev", "atime", "diratime", "relatime", "strictatime", "mand")
 _PAIRS = (("ro", "rw"), ("sync", "async"), *((flag, f"no{flag}") for flag in _FLAGS))
 _OPPOSITES = dict(_PAIRS) | {other: one for one, other in _PAIRS}
@@ -62,13 +62,18 @@ def _shm(request: ContainerRequest, safe: list[str]) -> list[dict[str, Any]]:
 
 def _tmpfs(request: ContainerRequest) -> list[dict[str, Any]]:
     found = [
-        _mount("tmpfs", "tmpfs", target, [*_TMPFS, *(word for word in text.split(",") if word)])
+        _mount(
+            "tmpfs",
+            "tmpfs",
+            target,
+            [*TMPFS_DEFAULTS, *(word for word in text.split(",") if word)],
+        )
         for target, text in request.host.tmpfs.items()
     ]
     for mount in request.host.mounts:
         if mount.type != "tmpfs":
             continue
-        options = list(_TMPFS)
+        options = list(TMPFS_DEFAULTS)
         if mount.tmpfs_options is not None:
             options += mount.tmpfs_options.mount_options()
         if mount.read_only:

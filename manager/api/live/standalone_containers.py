@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from shoal.model.api.hosts import StandaloneContainer
+from shoal.model.formats.addresses import bracketed
 from shoal.model.formats.port_ranges import consecutive, range_text
 from shoal.model.objects import Node
 from shoal.model.task_labels import TASK_NAME_LABEL
@@ -41,7 +42,7 @@ def port_texts(ports: Sequence[Mapping[str, Any]]) -> Iterator[str]:
         shift = port["PublicPort"] - port["PrivatePort"] if port.get("PublicPort") else None
         by_kind[port.get("IP", ""), port["Type"], shift].append(port["PrivatePort"])
     for (address, protocol, shift), numbers in by_kind.items():
-        host = f"[{address}]" if ":" in address else address
+        host = bracketed(address)
         for first, last in consecutive(numbers):
             outer = (
                 "" if shift is None else f"{host}:{range_text(first + shift, last + shift)}->"

@@ -7,6 +7,7 @@ import msgspec
 
 from manager.apps.compose.element import Element
 from manager.apps.compose.sidecars import names_other_service
+from shoal.model.formats.addresses import bracketed
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, Hook
 from shoal.model.run_options import DOMAINNAME, PREFIX, PUBLISH, AddressPort, join_values
 from shoal.model.shoal_labels import OF_SERVICES, label_correction
@@ -159,8 +160,7 @@ def _requested(request: Element) -> tuple[Sequence[str], int]:
 
 
 def _published(port: AddressPort) -> str:
-    address = f"[{port.address}]" if ":" in port.address else port.address
-    return f"{address}:{port.published or ''}:{port.target}/{port.protocol}"
+    return f"{bracketed(port.address)}:{port.published or ''}:{port.target}/{port.protocol}"
 
 
 def _hooks(given: Element) -> str:

@@ -131,8 +131,9 @@ def _how_to_move(view: View, volumes: tuple[str, ...], node: Node, target: str) 
         return f"To keep it running, first run: {move}"
     paths = sorted({pin.path for pins in pinned.values() for pin in pins})
     stop = " ".join(f"{name}=0" for name in pinned)
-    leave = " && ".join(leave_command(specs[name], pins[0]) for name, pins in pinned.items())
-    leave = leave.replace("==NODE", f"=={target}")
+    leave = " && ".join(
+        leave_command(specs[name], pins[0], target) for name, pins in pinned.items()
+    )
     return (
         f"To run it elsewhere, first run `docker service scale {stop}`,"
         f" copy {' and '.join(paths)} to the same path on {target} (rsync -a), run `{move} &&"

@@ -34,6 +34,7 @@ from shoal.model.apps.journal import Outcome
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
@@ -192,4 +193,4 @@ def _entry_node(view: View, host: NodeID) -> NodeID:
 
 
 def _address(ip: str, port: int, protocol: str) -> str:
-    return f"[{ip}]:{port}/{protocol}" if ":" in ip else f"{ip}:{port}/{protocol}"
+    return f"{host_and_port(ip, port)}/{protocol}"

@@ -19,7 +19,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.task_context import context_of
-from shoal.model.template import expand
+from shoal.model.template import expand, is_per_task
 from shoal.model.volumes.local_volumes import (
     is_on_local_disk,
     local_volumes,
@@ -120,13 +120,9 @@ def _unpinned(mount: Mount) -> str:
         return f"not on a node's disk ({driver.options.get('type') or driver.name})"
     if driver is not None and driver.name not in ("", "local"):
         return f"provided by {driver.name}"
-    if _is_per_task(mount):
+    if is_per_task(mount.source):
         return "a new one for each task"
     return "not pinned: a separate one on each node that runs a task"
-
-
-def _is_per_task(mount: Mount) -> bool:
-    return ".Task.ID" in mount.source or ".Task.Name" in mount.source
 
 
 def _names(view: View, nodes: Iterable[NodeID]) -> list[str]:
@@ -146,7 +142,7 @@ def _uses(view: View, services: Iterable[str]) -> dict[str, list[_Use]]:
             found = [
                 (expand(mount.source, context_of(task, node)), node.id, has_started(task))
                 for task, node in tasks
-                if not _is_per_task(mount)
+                if not is_per_task(mount.source)
                 and any(m.source == mount.source for m in volume_mounts(task.service_spec))
             ]
             for name, node_id, started in found:

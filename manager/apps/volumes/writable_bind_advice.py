@@ -15,6 +15,7 @@ from shoal.model.defaults import is_global
 from shoal.model.formats.wording import first_names
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.volumes.data_mounts import data_mounts
+from shoal.model.volumes.database_files import SINGLE_FILE_SUFFIXES
 
 _NAMED = 3
 _INCOMING = re.compile(
@@ -22,7 +23,6 @@ _INCOMING = re.compile(
     r"|scans|watch|watched|blackhole"
 )
 _OUTGOING = re.compile(r"backups?|downloads?|dumps?|exports?|outbox|outgoing|outputs?")
-_DATA_FILE = re.compile(r".*\.(db|sqlite3?|duckdb|rdb|log)|acme\.json")
 
 
 class _Writable(NamedTuple):
@@ -42,7 +42,8 @@ class _Writable(NamedTuple):
 
 def is_data_file(path: str) -> bool:
     """Whether a file's name suggests that the app writes to it."""
-    return _DATA_FILE.fullmatch(posixpath.basename(path)) is not None
+    name = posixpath.basename(path)
+    return name.endswith((*SINGLE_FILE_SUFFIXES, ".log")) or name == "acme.json"
 
 
 class WritableBindAdvice:

@@ -65,7 +65,7 @@ def written_paths(view: View, spec: ServiceSpec) -> set[str]:
     return {path for path in pinned if host_paths(spec)[path].is_writable}
 
 
-def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
+def leave_command(spec: ServiceSpec, rule: PathRule, target: str = "NODE") -> str:
     """Return the command that moves a pinned service to another node."""
     identity, hostname = next(iter(rule.nodes.items()))
     # The label is a list, so it cannot hold a name with a space or a comma.
@@ -78,7 +78,7 @@ def leave_command(spec: ServiceSpec, rule: PathRule) -> str:
         if constraint.replace(" ", "").lower().startswith(("node.hostname==", "node.id=="))
         for flag in ("--constraint-rm", constraint)
     ]
-    flags += ["--constraint-add", "node.hostname==NODE"]
+    flags += ["--constraint-add", f"node.hostname=={target}"]
     flags += ["--label-add", f"{ABANDON_VOLUMES}={label}"]
     return join(("docker", "service", "update", *flags, spec.name))
 

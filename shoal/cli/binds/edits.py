@@ -14,7 +14,7 @@ from heapq import nsmallest
 
 from msgspec import Struct
 
-from shoal.cli.binds.entries import Entry, Source, entry_of
+from shoal.cli.binds.entries import Entry, Source, entry_of, parents_of
 from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.sent_files import (
     SMALL_FILE_BYTES,
@@ -161,7 +161,7 @@ class Comparison:
         self._unchanged: dict[str, Entry] = {}
         self._edited_tracked: set[str] = set()
         names = {file.path for copy in root.sent for file in copy.files}
-        directories = {above for name in names for above in _parents(name)}
+        directories = {above for name in names for above in parents_of(name)}
         self._local = {name for path in directories for name in self._folder.children(path)}
         self._databases = Databases(self._local, is_cautious=True)
 
@@ -260,7 +260,7 @@ class Comparison:
         if self._folder.is_file:
             top = Entry(name=".", mode=stat.S_IFDIR | 0o755, is_placeholder=True)
             return [top, *files.values()]
-        parents = {"", *(above for name in files for above in _parents(name))}
+        parents = {"", *(above for name in files for above in parents_of(name))}
         directories = filter(None, map(self._folder.directory, parents))
         return sorted((*directories, *files.values()), key=lambda entry: entry.name.split("/"))
 
@@ -278,16 +278,10 @@ def settings_among(source: Source, untracked: Sequence[Entry]) -> list[Entry]:
     names, room = set(), _MAX_CARRIED_BYTES
     for entry in nsmallest(_MAX_CARRIED_FILES, outside, lambda e: (e.name.count("/"), e.name)):
         if entry.size <= room and folder.is_text(entry):
-            names |= {entry.name, *_parents(entry.name)}
+            names |= {entry.name, *parents_of(entry.name)}
             room -= entry.size
     return [entry for entry in untracked if entry.name in names]
 
 
 def _is_of_app(name: str, copy: SentFiles) -> bool:
     return group_of(name) in copy.app_groups or posixpath.dirname(name) in copy.crowded
-
-
-def _parents(name: str) -> Iterable[str]:
-    while name:
-        name = name.rpartition("/")[0]
-        yield name

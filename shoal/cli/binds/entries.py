@@ -2,6 +2,7 @@
 
 import os
 import stat
+from collections.abc import Iterator
 from pathlib import Path
 
 from msgspec import Struct
@@ -87,3 +88,10 @@ class Source(Struct, frozen=True, kw_only=True):
         return FailedPrecondition(
             f"cannot read {self.label_of(name)}: {error.strerror}{advice}"
         )
+
+
+def parents_of(name: str) -> Iterator[str]:
+    """Yield the directories above an entry, innermost first; the last is the root."""
+    while name:
+        name = name.rpartition("/")[0]
+        yield name

@@ -4,14 +4,14 @@ import os
 import posixpath
 import stat
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from pathlib import Path
 
 from msgspec import Struct, field
 from msgspec.structs import replace
 
 from shoal.cli.binds.edits import Comparison, Edits, settings_among
-from shoal.cli.binds.entries import Entry, Source, entry_of
+from shoal.cli.binds.entries import Entry, Source, entry_of, parents_of
 from shoal.cli.binds.git import has_history, is_env_file, tracked_files
 from shoal.cli.compose.checkout import check_readable
 from shoal.cli.compose.relative_binds import leaves_project, real_source
@@ -169,12 +169,6 @@ def _kind(source: Source) -> PathKind:
     return PathKind.DIRECTORY if stat.S_ISDIR(mode) else PathKind.FILE
 
 
-def _parents(name: str) -> Iterator[str]:
-    while name:
-        name = name.rpartition("/")[0]
-        yield name
-
-
 class _Walk:
     """Walks a bind's source and fills in a `Scan`."""
 
@@ -185,8 +179,8 @@ class _Walk:
         self._size = self._entries = self._counted = 0
         self._files = scan.git_files or frozenset()
         self._excluded = {posixpath.normpath(name) for name in scan.root.excluded}
-        self._above_files = {parent for name in self._files for parent in _parents(name)}
-        self._above_mounts = {parent for name in self._excluded for parent in _parents(name)}
+        self._above_files = {parent for name in self._files for parent in parents_of(name)}
+        self._above_mounts = {parent for name in self._excluded for parent in parents_of(name)}
         compared = scan.edits.compared
         if scan.kind is PathKind.FILE and compared:
             compared = {""}

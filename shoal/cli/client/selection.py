@@ -20,19 +20,23 @@ _READING = frozenset(
 """The last words of commands that change nothing. Any other command counts as a change."""
 
 
+def names_host(arguments: argparse.Namespace) -> bool:
+    return bool({"docker_host", "docker_context"} & vars(arguments).keys())
+
+
 def has_connection_flag(arguments: argparse.Namespace) -> bool:
-    return bool({"docker_host", "docker_context", "cluster_flag"} & vars(arguments).keys())
+    return names_host(arguments) or "cluster_flag" in arguments
 
 
 def named_cluster(arguments: argparse.Namespace) -> SavedCluster | None:
     """Return the cluster of `--cluster`, or else of `SHOAL_CLUSTER` unless a flag wins."""
     flags = vars(arguments)
-    names_host = flags.get("docker_host") or flags.get("docker_context")
+    host = flags.get("docker_host") or flags.get("docker_context")
     if "cluster_flag" in flags:
-        if names_host:  # argparse misses one before and one after a subcommand
+        if host:  # argparse misses one before and one after a subcommand
             raise InvalidArgument("--cluster cannot be combined with -H or --context")
         return SavedClusters.load(os.environ).named(flags["cluster_flag"])
-    if names_host or not (name := os.environ.get(CLUSTER_VARIABLE, "").strip()):
+    if host or not (name := os.environ.get(CLUSTER_VARIABLE, "").strip()):
         return None
     if TOKEN_VARIABLE in os.environ:
         raise InvalidArgument(

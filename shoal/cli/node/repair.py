@@ -24,7 +24,7 @@ from shoal.cli.client.saved_clusters import (
     SavedNode,
     update_cluster,
 )
-from shoal.cli.client.selection import named_cluster
+from shoal.cli.client.selection import named_cluster, names_host
 from shoal.cli.cluster.forming import HANDSHAKE_SECONDS
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.host_options import (
@@ -77,16 +77,12 @@ async def _run(arguments: argparse.Namespace) -> int:
         try:
             cluster = await stack.enter_async_context(connect_as_asked(arguments))
         except ClusterError as error:  # the saved managers may be at their old addresses
-            if isinstance(error, InvalidArgument | NotFound) or _names_host(arguments):
+            if isinstance(error, InvalidArgument | NotFound) or names_host(arguments):
                 raise
             hosts = await stack.enter_async_context(open_hosts(arguments.hosts))
             manager = await _manager_among(hosts, named_cluster(arguments), stack, error)
             return await _repair(manager, arguments, hosts)
         return await _repair(cluster, arguments)
-
-
-def _names_host(arguments: argparse.Namespace) -> bool:
-    return bool(vars(arguments).keys() & {"docker_host", "docker_context"})
 
 
 async def _manager_among(

@@ -64,7 +64,7 @@ from shoal.model.errors import (
     Unauthenticated,
     Unavailable,
 )
-from shoal.model.validate.mesh import format_endpoint
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.wrong_clocks import ClockSkew
 
 CALL_SECONDS = 10.0
@@ -161,7 +161,7 @@ async def contact_manager(manager: str, token: JoinToken) -> Contact:
     if port != USUAL.join_port:
         return await _fetch_root(manager, token)
     try:
-        return await _fetch_root(format_endpoint(host, USUAL.port), token)
+        return await _fetch_root(host_and_port(host, USUAL.port), token)
     except (Unavailable, Internal):
         with suppress(Unavailable):
             return await _fetch_root(manager, token)
@@ -275,7 +275,7 @@ async def _call(
     answer_type: type[Answer],
 ) -> Answer:
     host, port = joining_address(manager)
-    authority = format_endpoint(host, port)
+    authority = host_and_port(host, port)
     mesh_hint = _MESH_HINT if path == ROOTS_PATH else ""
     limit = MAX_TOPOLOGY_BYTES if path == MESH_MEMBERS_PATH else MAX_ANSWER_BYTES
     try:

@@ -80,6 +80,10 @@ def mac_of_endpoint(addresses: tuple[str, ...]) -> str:
     return mac_of((four or list(addresses))[0])
 
 
-def host_and_port(address: str, port: int) -> str:
-    """Return `address:port`, with brackets around an IPv6 address."""
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+def bracketed(host: str) -> str:
+    """Return a host as it is written before a port: an IPv6 address is in brackets."""
+    return f"[{host}]" if ":" in host else host
+
+
+def host_and_port(host: str, port: int) -> str:
+    return f"{bracketed(host)}:{port}"

@@ -1,6 +1,6 @@
 """Decides at which endpoints a host should answer, so that silence means a closed port."""
 
-from shoal.model.formats.addresses import family_of, is_ip_address
+from shoal.model.formats.addresses import family_of, host_and_port, is_ip_address
 from shoal.model.mesh import MeshPeer
 from shoal.model.public_addresses import is_private
 
@@ -13,7 +13,9 @@ def expected_endpoints(target: MeshPeer, source: MeshPeer) -> list[str]:
     own = [address for address in target.own_addresses if not is_private(address)]
     if _has_ipv4(target) and not any(family_of(address) == 4 for address in own):
         return []
-    return [_endpoint(address, target.port) for address in own if _can_send(source, address)]
+    return [
+        host_and_port(address, target.port) for address in own if _can_send(source, address)
+    ]
 
 
 def forwarded_endpoints(target: MeshPeer, source: MeshPeer) -> list[str]:
@@ -57,10 +59,6 @@ def _can_send(source: MeshPeer, address: str) -> bool:
 
 def _has_ipv4(peer: MeshPeer) -> bool:
     return any(family_of(address) == 4 for address in peer.own_addresses)
-
-
-def _endpoint(address: str, port: int) -> str:
-    return f"[{address}]:{port}" if family_of(address) == 6 else f"{address}:{port}"
 
 
 def _host_of(endpoint: str) -> str:

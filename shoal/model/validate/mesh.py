@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from shoal.model.api.mesh import MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.errors import FailedPrecondition, InvalidArgument
-from shoal.model.formats.addresses import is_subnet, network_of
+from shoal.model.formats.addresses import host_and_port, is_subnet, network_of
 from shoal.model.mesh import (
     DEFAULT_MESH_PORT,
     MESH_PREFIX_LENGTH,
@@ -72,17 +72,13 @@ def split_endpoint(text: str, default_port: int = DEFAULT_MESH_PORT) -> tuple[st
     )
 
 
-def format_endpoint(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
 def canonical_endpoint(text: str, default_port: int = DEFAULT_MESH_PORT) -> str:
     """Return an endpoint as it is stored; InvalidArgument if it is wrong.
 
     >>> canonical_endpoint("2001:db8::1"), canonical_endpoint("192.0.2.1", 4500)
     ('[2001:db8::1]:51822', '192.0.2.1:4500')
     """
-    return format_endpoint(*split_endpoint(text, default_port))
+    return host_and_port(*split_endpoint(text, default_port))
 
 
 def canonical_options(options: MeshHostOptions) -> MeshHostOptions:
@@ -137,7 +133,7 @@ def usable_report(report: MeshReport, subnet: str) -> MeshReport:
             and _host_address(host)
             and not is_in_mesh(host, subnet)
         ):
-            seen[path.peer] = SeenEndpoint(peer=path.peer, endpoint=format_endpoint(host, port))
+            seen[path.peer] = SeenEndpoint(peer=path.peer, endpoint=host_and_port(host, port))
     outside = (address for address in report.own_addresses if not is_in_mesh(address, subnet))
     return MeshReport(
         own_addresses=usable_addresses(outside), seen=tuple(seen[peer] for peer in sorted(seen))

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from shoal.model.container import Mount
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.template import is_per_task
 
 _SYSTEM_DIRECTORIES = ("/", "/etc/", "/tmp/", "/usr/", "/var/", "/var/log/")  # noqa: S108
 """System directories that hold no data, though paths below them may (/etc/letsencrypt)."""
@@ -23,7 +24,6 @@ _SYSTEM_TREES = (
 )
 _REMOVABLE_DISKS = "/run/media/"
 _IN_MEMORY = ("ramfs", "tmpfs")
-_PER_TASK = (".Task.ID", ".Task.Name")
 
 
 class Storage(NamedTuple):
@@ -80,11 +80,7 @@ def storage_of(mount: Mount) -> Storage | None:
     """Return the files behind a mount; None if they are temporary or part of the system."""
     if mount.type == "bind" and is_data_path(mount.source):
         return Storage("bind", posixpath.normpath(mount.source))
-    if (
-        mount.type != "volume"
-        or not mount.source
-        or any(word in mount.source for word in _PER_TASK)
-    ):
+    if mount.type != "volume" or not mount.source or is_per_task(mount.source):
         return None
     options = mount.volume_options
     driver = options.driver_config if options is not None else None

@@ -43,6 +43,8 @@ _SUFFIXES = (
     *(".ibd", ".frm", ".MYD", ".MYI", ".MAD", ".MAI", ".wt", ".sst", ".ldb", ".vlog", ".tsm"),
     *(".mdf", ".ndf", ".ldf", ".mv.db", ".trace.db", ".couch"),
 )
+SINGLE_FILE_SUFFIXES = (".db", ".duckdb", ".rdb", ".sqlite", ".sqlite3")
+"""The usual endings of a database that is one file."""
 MARKER_NAMES = frozenset(name for names in (*_MARKERS, *_WEAK_MARKERS) for name in names)
 SQLITE_HEADER = b"SQLite format 3\0"
 _JOURNALS = ("-wal", "-shm", "-journal", ".wal")  # SQLite and DuckDB

@@ -15,14 +15,13 @@ from shoal.model.plugins import is_volume_plugin
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
 from shoal.model.states import UpdateOrder
-from shoal.model.template import Context, expand
+from shoal.model.template import Context, expand, is_per_task
 
 _IN_MEMORY = ("ramfs", "tmpfs")
 _ON_SERVERS = (
     *("9p", "ceph", "cifs", "davfs", "efs", "gfs2", "glusterfs", "lustre"),
     *("nfs", "nfs4", "ocfs2", "rclone", "s3fs", "smb3", "sshfs"),
 )
-_NEW_FOR_EACH_TASK = (".Task.ID", ".Task.Name")
 IsShared = Callable[[str], bool]
 """Called with a volume plugin's name; returns whether its scope is `global`."""
 
@@ -148,9 +147,7 @@ def _names(
 def _is_local(mount: Mount, is_shared: IsShared) -> bool:
     if mount.type != "volume" or not mount.source:
         return False
-    if "{{" in mount.source and any(
-        placeholder in mount.source for placeholder in _NEW_FOR_EACH_TASK
-    ):
+    if is_per_task(mount.source):
         return False
     driver = mount.volume_options.driver_config if mount.volume_options is not None else None
     if driver is not None and is_volume_plugin(driver.name) and is_shared(driver.name):

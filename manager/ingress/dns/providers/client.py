@@ -12,7 +12,7 @@ from manager.ingress.dns.settings import Access
 from manager.ingress.dns.zone_edits import OWNERS, Edit, RecordSet
 from manager.ingress.dns.zone_jobs import ProviderFailed, ProviderUnavailable
 from shoal.common.masked_text import TextMask
-from shoal.model.formats.addresses import is_ip_address
+from shoal.model.formats.addresses import bracketed, is_ip_address
 from shoal.model.ingress.dns_records import TTL_SECONDS
 
 REQUEST_SECONDS = 10
@@ -140,7 +140,3 @@ def plain(kind: str, value: str) -> str:
         return str(ip_address(value))
     is_quoted = kind == "TXT" and re.fullmatch(r'".*"', value, re.DOTALL)
     return value[1:-1].replace('" "', "") if is_quoted else value
-
-
-def bracketed(host: str) -> str:
-    return f"[{host}]" if ":" in host else host

@@ -12,15 +12,10 @@ from octodns.zone import Zone
 from octodns_bind import Rfc2136Provider
 from typing_extensions import override
 
-from manager.ingress.dns.providers.client import (
-    REQUEST_SECONDS,
-    TEST_VALUE,
-    Client,
-    Row,
-    bracketed,
-)
+from manager.ingress.dns.providers.client import REQUEST_SECONDS, TEST_VALUE, Client, Row
 from manager.ingress.dns.settings import parse_server
 from manager.ingress.dns.zone_edits import OWNERS, Edit, merged
+from shoal.model.formats.addresses import bracketed
 
 
 class Rfc2136(Client):

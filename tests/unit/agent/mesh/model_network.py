@@ -18,9 +18,9 @@ from agent.mesh.paths.decider import PathDecider, Reading
 from agent.mesh.paths.reporting import Reporter
 from agent.mesh.relay_blocks import RelayBlocks
 from shoal.model.api.mesh import MeshMembership
+from shoal.model.formats.addresses import host_and_port
 from shoal.model.mesh import DEFAULT_MESH_PORT as PORT
 from shoal.model.mesh import MeshPeer, MeshReport, MeshTopology, relay_port
-from shoal.model.validate.mesh import format_endpoint
 
 SUBNET = "10.63.0.0/22"
 _MESH = "10.63.0."
@@ -248,7 +248,7 @@ class Network:
             address=f"{_MESH}{number}",
             public_key=f"{_MESH}{number}",
             own_addresses=own,
-            given_endpoints=(format_endpoint(outside[0], PORT),) if given is None else given,
+            given_endpoints=(host_and_port(outside[0], PORT),) if given is None else given,
             **fields,
         )
         host = Host(self, peer, router, self.random.uniform(-self._skew, self._skew))
@@ -291,7 +291,7 @@ class Network:
         own = [a for a in sender.peer.own_addresses if (":" in a) == (":" in address)]
         if not own:
             return
-        source = format_endpoint(own[0], PORT)
+        source = host_and_port(own[0], PORT)
         neighbors = sender.router.hosts if sender.router else ()
         if receiver := next((h for h in neighbors if address in h.peer.own_addresses), None):
             if (sender, receiver) not in self.cuts:
