@@ -102,7 +102,7 @@ def withholding(m: ManagerParts, c: Context) -> Reconcile:
         for app in [settings.id.split("/")[1] for settings in view.all_keyed(AppSettings)]:
             record = await Withholding(m.operations, view, app).changes_with((), m.clock.now())
             group = Group(tuple(record), f"withheld settings of {app}")
-            if record and (await c.commit.commit([group])).conflicts:
+            if (await c.commit.write([group])).conflicts:
                 return 1.0
         return None
 

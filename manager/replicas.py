@@ -4,10 +4,11 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.store.keyed_changes import put
 from manager.view import View, is_stopped
 from shoal.model.autoscaling.records import KEPT_CHANGES, ScaleChange, ServiceScale
 from shoal.model.autoscaling.settings import active_scale_settings
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change, Update
 from shoal.model.defaults import replicas_of
 from shoal.model.objects import Service
 
@@ -82,8 +83,7 @@ def _storing(view: View, service: Service, record: ServiceScale) -> tuple[Change
 
     That wakes whatever reads the number, and conflicts with a concurrent change of the service.
     """
-    is_new = view.keyed(ServiceScale, service.id) is None
-    return Update(service), Create(record) if is_new else Update(record)
+    return Update(service), put(view, record)
 
 
 def next_record(

@@ -102,7 +102,7 @@ class Steadiness:
                 losses=tuple(losses[-_KEPT_LOSSES:]),
             )
             group = Group((put(self._memory, record),), "a leader lost the leadership")
-            return not (await self._commit.commit([group])).conflicts
+            return not (await self._commit.write([group])).conflicts
         except Unavailable as error:
             _log.info("loss of the leadership not stored yet", reason=str(error))
             return False

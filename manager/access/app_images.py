@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from manager.access.ownership import image_apps, kept_specs, known_apps
 from manager.agents.node_queries import AskAgent
 from manager.control.operations import Operations
+from manager.store.keyed_changes import edit
 from manager.view import managers_in
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
@@ -25,7 +26,7 @@ from shoal.model.access.records import AppImages
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.apps.versions import app_of
-from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
@@ -131,18 +132,16 @@ class ImageRights:
         now, apps = self._clock.now(), caller_apps()
         for app in apps:
             stored = self._view.keyed(AppImages, app)
-            record = stored or AppImages(id=AppImages.id_for(app), created_at=now)
+            known = stored.made if stored else ()
             new = [
                 name
                 for name in made
-                if name not in record.made
+                if name not in known
                 and app in (image_apps(parse_reference(name).familiar_name, apps) or apps)
             ]
             if new:
-                record = replace(
-                    record, made=(*record.made, *new)[-_KEPT_IMAGES:], updated_at=now
-                )
-                yield Create(record) if stored is None else Update(record)
+                kept = (*known, *new)[-_KEPT_IMAGES:]
+                yield from edit(self._view, AppImages, app, now, made=kept)
 
     def _own(self) -> tuple[set[str], set[str]]:
         """Return the names and the digests of the images of the caller's apps."""

@@ -10,10 +10,11 @@ from manager.access.sessions import Principal, Session, Sessions, used_link
 from manager.control.operations import Operations
 from manager.ingress.domain_ownership import host_owners, routed_services
 from manager.ingress.front_proxies import front_proxies
+from manager.store.keyed_changes import insert, put
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.records import SETTINGS_NAME, DashboardDomain, SignInLink
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.changes import Delete, Group
 from shoal.model.errors import Conflict, InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.ingress.domain_label import parse_pasted_route
@@ -62,8 +63,8 @@ class OwnDomain:
             identity = DashboardDomain.id_for(SETTINGS_NAME)
             key = self._operations.sealer.seal(random_bytes(32).hex().encode(), identity)
             new = DashboardDomain(id=identity, created_at=now, domain=domain, sealed_key=key)
-            change = Update(replace(present, domain=domain)) if present else Create(new)
-            return Group((change,), "dashboard's domain set"), None
+            record = replace(present, domain=domain) if present else new
+            return Group((put(self._memory, record),), "dashboard's domain set"), None
 
         await self._operations.writer.write(decide)
 
@@ -98,7 +99,7 @@ class OwnDomain:
         def decide() -> tuple[Group, None]:
             now = self._clock.now()
             old = [other for other in self._memory.all_keyed(SignInLink) if other.expires < now]
-            return Group((Create(link), *map(Delete, old[:_PRUNED_LINKS])), "link made"), None
+            return Group((insert(link), *map(Delete, old[:_PRUNED_LINKS])), "link made"), None
 
         await self._operations.writer.write(decide)
         return code

@@ -10,9 +10,10 @@ from urllib.parse import quote
 
 from msgspec.structs import replace
 
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.access.records import DeployerImages
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change
 from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import Reference
 
@@ -35,7 +36,7 @@ def recording(view: View, images: Iterable[Reference], now: datetime) -> tuple[C
         record = replace(record, made=tuple(sorted(pairs.union(record.made))), updated_at=now)
         if len(record.made) > MAX_LISTED:
             record = replace(record, made=(), has_all_tags=True)
-        changes.append(Create(record) if stored is None else Update(record))
+        changes.append(put(view, record))
     return tuple(changes)
 
 

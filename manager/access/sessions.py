@@ -13,12 +13,13 @@ from msgspec.structs import replace
 
 from manager.access.settings import Settings
 from manager.control.operations import Operations
+from manager.store.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.access.api import CODE_MINUTES, Role
 from shoal.model.access.records import EndedSession, OidcProvider, User, apps_of
 from shoal.model.audit import Caller, CallerKind, role_text
-from shoal.model.changes import Create, Delete, Group
+from shoal.model.changes import Delete, Group
 from shoal.model.errors import Internal, Unauthenticated
 
 T = TypeVar("T", bound=msgspec.Struct)
@@ -116,7 +117,7 @@ class Sessions:
                 if record.expires < now
             ]
             ended = EndedSession(id=EndedSession.id_for(session.id), expires=session.expires)
-            return Group((Create(ended), *map(Delete, old[:20])), "logged out"), None
+            return Group((insert(ended), *map(Delete, old[:20])), "logged out"), None
 
         await self._operations.writer.write(decide)
 

@@ -9,11 +9,12 @@ from msgspec.structs import replace
 
 from manager.ca.authority import AccessAuthority
 from manager.control.operations import Operations
+from manager.store.keyed_changes import put
 from manager.view import View, manager_contacts, managers_in
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import BACKDATE, load_chain, new_key_pem
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings, AppUser, User
-from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.changes import Change, Group
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.addresses import is_ip_address
 from shoal.model.git.sources import GitSource
@@ -94,9 +95,7 @@ class Settings:
             await self._operations.writer.write(decide)
 
     def changes(self, settings: AccessSettings) -> tuple[Change, ...]:
-        if settings == self.get():
-            return ()
-        return (Update(settings) if settings.guard else Create(settings),)
+        return () if settings == self.get() else (put(self._memory, settings),)
 
     def completed(self, *extra: str) -> AccessSettings:
         """Return the settings with a CA, and a certificate for all managers and `extra`."""

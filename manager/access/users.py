@@ -11,10 +11,11 @@ from msgspec.structs import replace
 from manager.access.passwords import Passwords
 from manager.access.settings import Settings, all_users, fingerprint
 from manager.control.operations import Operations
+from manager.store.keyed_changes import put
 from shoal.common.clock import Clock
 from shoal.model.access.api import AddedUser, Role, UserRequest, UserStatus
 from shoal.model.access.records import AccessSettings, AppUser, User, apps_of, is_token
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Delete, Group
 from shoal.model.errors import AlreadyExists, InvalidArgument, NotFound, Unauthenticated
 from shoal.model.git.reviews import SCOPE_SUFFIX
 
@@ -185,7 +186,7 @@ class Users:
                 user = replace(user, sealed_password_hash=sealed)
             if request.csr:
                 user, certificate = self.with_new_certificate(user, request.csr, settings, life)
-            changes: list[Change] = [Update(user) if user.guard else Create(user)]
+            changes = [put(self._memory, user)]
             changes += [Delete(before)] if before.guard and user.id != before.id else []
             return Group(
                 (*changes, *self._settings.changes(settings)), "user saved"

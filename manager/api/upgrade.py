@@ -7,12 +7,12 @@ a version that does not write it.
 import asyncio
 from functools import partial
 
-import msgspec
 from aiohttp import web
 
 from manager.agents import agent_http
 from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
+from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
 from manager.view import may_write
 from shoal import __version__
@@ -20,7 +20,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model import releases
 from shoal.model.api import shoal_routes
-from shoal.model.changes import Create, Group, Update
+from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, NodeSession
@@ -85,10 +85,8 @@ def rise(memory: Memory, target: Format, asked: dict[NodeID, NodeSession | None]
     """Return the write that raises the store format; fail if the managers have changed."""
     if _manager_sessions(memory) != asked:
         raise Unavailable("a manager has just joined or restarted: try again", retry_after=1.0)
-    before = memory.keyed(ClusterFormat, CLUSTER_FORMAT)
-    record = msgspec.structs.replace(
-        before or ClusterFormat(id=ClusterFormat.id_for(CLUSTER_FORMAT)),
-        format=target,
-        rotation=f"the format has risen: this manager needs Shoal {__version__}",
+    rotation = f"the format has risen: this manager needs Shoal {__version__}"
+    changes = edit(
+        memory, ClusterFormat, CLUSTER_FORMAT, None, format=target, rotation=rotation
     )
-    return Group((Update(record) if before else Create(record),), "format raised")
+    return Group(changes, "format raised")

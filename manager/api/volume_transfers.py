@@ -9,12 +9,13 @@ from manager.api.backend import Backend
 from manager.api.containers import ContainerHandlers
 from manager.backup.volume_restore.replacement_node import restore_target
 from manager.control.lookup import find_node
+from manager.store.keyed_changes import insert
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import Request, build_target
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import HOLD_TIME, HoldRequest, HoldStatus
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import InvalidArgument
 
 
@@ -64,7 +65,7 @@ class VolumeTransferHandlers:
         def decide() -> tuple[Group, HoldStatus]:
             hold = volume_moves.new_hold(self._memory, request, name, self._backend.clock.now())
             reason = f"volume {', '.join(hold.volumes)} held"
-            changes = () if call.flag("check") else (Create(hold),)
+            changes = () if call.flag("check") else (insert(hold),)
             return Group(changes, reason), volume_moves.status_of(self._memory, hold)
 
         return call.json(await self._write(decide), 201)

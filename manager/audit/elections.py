@@ -18,6 +18,6 @@ async def note_election(
         entry = Entry(
             time=elected_at, caller=SHOAL, kind="node", action="lead", name=node.hostname
         )
-        await commit.commit(
+        await commit.write(
             [Group((), records=(activity_log.record_of(keys.EVENTS, entry, me),))]
         )

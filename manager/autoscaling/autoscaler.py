@@ -64,12 +64,10 @@ class Autoscaler:
         for gone in self._ceilings.keys() - self._policies.keys():
             del self._ceilings[gone]
         groups += self._resize_candidates()
-        if groups:
-            outcome = await self._commit.commit(groups)
-            for position, policy in enumerate(changed):
-                if position not in outcome.conflicts:
-                    policy.note_change()
-            await view.wait_for(outcome.revision)
+        outcome = await self._commit.write(groups)
+        for position, policy in enumerate(changed):
+            if position not in outcome.conflicts:
+                policy.note_change()
         return REPORT_SECONDS if self._policies or self._candidates else None
 
     def _resize_candidates(self) -> list[Group]:

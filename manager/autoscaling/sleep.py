@@ -51,8 +51,8 @@ class Sleep:
                 is_watching = True
                 changes = self._next_step(service, before.get(service.id), now)
                 groups.append(Group(changes, f"idle time of {service.spec.name}"))
-        if groups := [group for group in groups if group.changes]:
-            await view.wait_for((await self._commit.commit(groups)).revision)
+        groups = [group for group in groups if group.changes]
+        await self._commit.write(groups)
         return REPORT_SECONDS if is_watching or groups else None
 
     def _next_step(

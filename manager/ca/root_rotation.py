@@ -74,9 +74,6 @@ class RootRotation:
         )
         sealed = seal_secrets(self._sealer, cluster.id, changed_secrets)
         changed = replace(changed, sealed=sealed, updated_at=self._clock.now())
-        outcome = await self._commit.commit(
-            [Group((Update(changed),), "CA rotation continues")]
-        )
-        await self._memory.wait_for(outcome.revision)
+        outcome = await self._commit.write([Group((Update(changed),), "CA rotation continues")])
         if not outcome.conflicts:
             _log.info("CA rotation continues", step=changed.rotation.value or "done")

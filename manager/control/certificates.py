@@ -13,10 +13,10 @@ from manager.ingress.certificates.pem_bundle import Bundle, read_bundle
 from manager.ingress.certificates.schedule import next_try
 from manager.ingress.certificates.status import expiry_warning, statuses
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import insert, put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.changes import Create, Delete, Group, Update
+from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.ingress.certificates import (
     AddedCertificate,
@@ -54,7 +54,7 @@ class Certificates:
             if (ca := self._memory.keyed(IngressCA, CA_NAME)) is not None:
                 return Group(()), ca.certificate
             ca = new_ca(self._sealer, self._clock.now())
-            return Group((Create(ca),), "ingress CA created"), ca.certificate
+            return Group((insert(ca),), "ingress CA created"), ca.certificate
 
         return await self._writer.write(decide)
 

@@ -19,6 +19,7 @@ from manager.ingress.floating_ip.service import (
 from manager.ingress.floating_ip.status import obstacle
 from manager.ingress.traefik_service import has_node_label, is_chosen
 from manager.store.commit import Commit
+from manager.store.keyed_changes import delete, edit
 from manager.store.memory import Memory
 from manager.view import View, floating_ip_of
 from shoal.common.clock import Clock, monotonic
@@ -75,14 +76,11 @@ class FloatingIPSwitch:
         """Store an address or none, and wait until the previous one is free."""
 
         def decide() -> tuple[Group, str | None]:
-            known = self._view.keyed(FloatingIP, SETTINGS)
-            changes: tuple[Change, ...] = ()
-            if known is None and address:
-                changes = (Create(FloatingIP(id=FloatingIP.id_for(SETTINGS), address=address)),)
-            elif known is not None and not address:
-                changes = (Delete(known),)
-            elif known is not None and (known.address != address or known.is_restored):
-                changes = (Update(replace(known, address=address, is_restored=False)),)
+            changes = (
+                edit(self._view, FloatingIP, SETTINGS, None, address=address, is_restored=False)
+                if address
+                else delete(self._view, FloatingIP, SETTINGS)
+            )
             return Group(changes, "floating IP changed"), floating_ip_of(self._view)
 
         if previous := await self._writer.write(decide):
@@ -155,9 +153,7 @@ class FloatingService:
         self._reports |= reports
 
     async def _write(self, changes: list[Change]) -> None:
-        if changes:
-            groups = [Group((change,), "floating IP") for change in changes]
-            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        await self._commit.write_each("floating IP", changes)
 
 
 def _label_changes(

@@ -10,10 +10,10 @@ from manager.ingress.front_proxies import changed_proxies, front_proxies
 from manager.ingress.port_conflicts import how_to_free, web_ports
 from manager.ingress.status import ingress_status
 from manager.ingress.traefik_service import proxy_service, proxy_spec
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import edit, put
 from manager.view import View
 from shoal.model.capabilities import Capability
-from shoal.model.changes import Change, Group
+from shoal.model.changes import Group
 from shoal.model.errors import FailedPrecondition, InvalidArgument
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.front_proxies import FrontProxies
@@ -47,11 +47,7 @@ class IngressSwitch:
         def decide() -> tuple[Group, FrontProxies]:
             proxies = changed_proxies(self._view, trusted_proxies, proxy_protocol)
             _check_cluster(self._view)
-            known = self._view.keyed(IngressSettings, SETTINGS)
-            changes: tuple[Change, ...] = ()
-            if known is None or known.spec != spec:
-                known = known or IngressSettings(id=IngressSettings.id_for(SETTINGS), spec=spec)
-                changes = (put(self._view, replace(known, spec=spec)),)
+            changes = edit(self._view, IngressSettings, SETTINGS, None, spec=spec)
             if proxies != front_proxies(self._view):
                 changes += (put(self._view, proxies),)
             return Group(changes, "ingress settings changed"), proxies

@@ -121,8 +121,7 @@ class Sources:
             decision = decide(memory, polls, self._runs, now, self._operations.ids)
             if not decision.groups:
                 break
-            outcome = await self._context.commit.commit([*map(self._with_log, decision.groups)])
-            await memory.wait_for(outcome.revision)
+            outcome = await self._context.commit.write([*map(self._with_log, decision.groups)])
             if outcome.conflicts:
                 return 0.0
         self._settled.followed.set()
@@ -160,10 +159,8 @@ class Sources:
 
     async def _deploy(self, source: GitSource, branch: GitBranch, run: _Run) -> None:
         group, issued = self._tokens.for_job(TOKEN_PREFIX + branch.app, branch.app)
-        outcome = await self._context.commit.commit([group])
-        if outcome.conflicts:
+        if (await self._context.commit.write([group])).conflicts:
             raise Unavailable(f"the token for {branch.app} was not stored")
-        await self._memory.wait_for(outcome.revision)
         work = DeployCommit(
             app=source.app,
             branch=branch.branch,

@@ -27,11 +27,12 @@ from manager.git.urls import port_hint
 from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
 from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.reviews.claims import claim, ending
+from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit
-from shoal.model.changes import Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import Change, Decision, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, ClusterError, ResourceExhausted
 from shoal.model.formats.wording import first_names
 from shoal.model.git.jobs import Branches, Failed
@@ -125,7 +126,7 @@ def _new_branch(
     view: View, source: GitSource, poll: Poll, now: datetime, ids: IdSource
 ) -> tuple[Change, ...]:
     def record(app: str, name: str) -> Change:
-        return Create(
+        return insert(
             GitBranch(
                 id=GitBranch.id_for(app),
                 created_at=now,

@@ -10,17 +10,17 @@ from http import HTTPStatus
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from manager.agents.agent_http import get
 from manager.agents.connector import AgentConnector
 from manager.ingress.backends import needs_exposed_ports, route_owner
 from manager.ingress.traefik_service import proxy_service
 from manager.store.commit import Commit
+from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.aio.stalls import awake_timeout
-from shoal.model.changes import Change, Create, Delete, Event, Group, Update
+from shoal.model.changes import Change, Delete, Event
 from shoal.model.defaults import image_of
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.domain_label import port_number
@@ -49,9 +49,8 @@ class ExposedPortsFinder:
     async def reconcile(self) -> float | None:
         self._unanswered = False
         is_on = proxy_service(self._memory) is not None
-        if changes := await self._changes(list(self._memory.services()) if is_on else []):
-            groups = [Group((change,), "exposed ports") for change in changes]
-            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        changes = await self._changes(list(self._memory.services()) if is_on else [])
+        await self._commit.write_each("exposed ports", changes)
         return _RETRY_SECONDS if self._unanswered else None
 
     async def _changes(self, services: Sequence[Service]) -> list[Change]:
@@ -62,12 +61,8 @@ class ExposedPortsFinder:
             if not needs_exposed_ports(route_owner(self._memory, service).spec):
                 continue
             by_image = await self._with_new_images(service, known.by_image if known else {})
-            if by_image and known is not None:
-                changes.append(Update(replace(known, by_image=by_image)))
-            elif by_image:
-                changes.append(
-                    Create(ExposedPorts(id=ExposedPorts.id_for(service.id), by_image=by_image))
-                )
+            if by_image:
+                changes += edit(self._memory, ExposedPorts, service.id, None, by_image=by_image)
         return [*changes, *map(Delete, stored.values())]
 
     async def _with_new_images(

@@ -51,9 +51,7 @@ async def reset_grace(
         for node in memory.nodes()
         if in_grace_period(node) and last_heard(node) < since
     ]:
-        outcome = await commit.commit(groups)
-        await memory.wait_for(outcome.revision)
-        if outcome.conflicts:
+        if (await commit.write(groups)).conflicts:
             await asyncio.sleep(RETRY_SECONDS)
 
 
@@ -98,7 +96,7 @@ class LeaderFailover:
             }
         if not (groups := tuple(self._groups(self._doubted, self._silent_since))):
             return None
-        await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        await self._commit.write(groups)
         return RETRY_SECONDS
 
     async def _unreachable_managers(self) -> frozenset[NodeID]:

@@ -132,10 +132,9 @@ class ManagerList:
                 spec=msgspec.structs.replace(found.spec, role=wanted),
                 updated_at=self._clock.now(),
             )
-            outcome = await self._commit.commit(
+            outcome = await self._commit.write(
                 [Group((Update(entry),), "manager list changed")]
             )
-            await self._memory.wait_for(outcome.revision)
             if not outcome.conflicts:
                 return
         raise Unavailable(f"node {node} is being changed by others, try again", retry_after=1.0)

@@ -14,7 +14,7 @@ from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import has_mesh, incarnation_of
 from shoal.common.clock import Clock
-from shoal.model.changes import Group, Update
+from shoal.model.changes import Update
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.mesh import DEFAULT_MESH_PORT
 from shoal.model.node_identity import Claim, Machine, NodeHolder
@@ -51,8 +51,7 @@ class NodeCopies:
             if (changed := await self._checked(record, claim)) != claim:
                 claims = tuple(changed if other == claim else other for other in record.claims)
                 update = Update(replace(record, claims=claims, updated_at=self._clock.now()))
-                outcome = await self._commit.commit([Group((update,), "probed a node's copy")])
-                await self._memory.wait_for(outcome.revision)
+                await self._commit.write_each("probed a node's copy", [update])
         return PROBE_SECONDS
 
     def _copies(self) -> Iterator[tuple[NodeHolder, Claim]]:

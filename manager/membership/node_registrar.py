@@ -118,11 +118,7 @@ class NodeRegistrar:
         for _ in range(ATTEMPTS):
             await self._barrier.wait()
             group, result = decide()
-            if not group.changes:
-                return result
-            outcome = await self._commit.commit([group])
-            await self._memory.wait_for(outcome.revision)
-            if not outcome.conflicts:
+            if not (await self._commit.write([group])).conflicts:
                 return result
         raise Unavailable("the cluster is too busy to add a node, try again", retry_after=1.0)
 

@@ -72,8 +72,7 @@ class RestartGrace:
             and in_grace_period(node)
             and node.lost_since == probed.lost_since
         ]
-        if groups:
-            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        await self._commit.write(groups)
 
     def _with_result(self, node: Node, *, has_answered: bool) -> Group:
         now = self._clock.now()

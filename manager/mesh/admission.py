@@ -5,9 +5,10 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.mesh.topology import is_removed, topology_of
+from manager.store.keyed_changes import insert, put
 from manager.view import View, mesh_of
 from shoal.model.api.mesh import MeshCandidate, MeshMembership
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import (
     Conflict,
     FailedPrecondition,
@@ -70,9 +71,9 @@ def admit(
     address = known.address if known is not None else _new_address(view, settings, candidate)
     peer = candidate.as_peer(address)
     if known is None:
-        return (Create(member_of(peer, "", now)),), address
+        return (insert(member_of(peer, "", now)),), address
     member = member_of(peer, "" if is_removed(view, known) else known.node_id, now)
-    return (Update(replace(member, guard=known.guard, created_at=known.created_at)),), address
+    return (put(view, replace(member, created_at=known.created_at)),), address
 
 
 def check_token_holder(view: View, candidate: MeshCandidate) -> None:

@@ -54,11 +54,10 @@ class MemberExpiry:
         due = [members[key] for key, deadline in self._deadlines.items() if deadline <= now]
         if not due:
             return min(self._deadlines.values()) - now if self._deadlines else None
-        outcome = await self._commit.commit(
+        outcome = await self._commit.write(
             [Group((Delete(member),), "mesh member expired") for member in due]
         )
         for position, member in enumerate(due):
             if position not in outcome.conflicts:
                 _log.info("mesh member deleted", host=member.name, address=member.address)
-        await self._memory.wait_for(outcome.revision)
         return 0.0

@@ -18,10 +18,11 @@ from manager.ingress.traefik_service import ingress_nodes, is_proxy_spec, proxy_
 from manager.mesh.topology import topology_of
 from manager.serving import is_down
 from manager.store.commit import Commit
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from manager.view import View, has_mesh
 from shoal.common.clock import monotonic
-from shoal.model.changes import Change, Create, Delete, Event, Group, Update
+from shoal.model.changes import Change, Delete, Event
 from shoal.model.formats.addresses import family_of
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshPeer
@@ -192,9 +193,8 @@ class Reachability:
         return await self._ask(address) if is_public and response == "" else response
 
     async def _store(self, results: Mapping[str, Mapping[str, bool]]) -> None:
-        if changes := _changes(self._memory, self._peers(), results):
-            groups = [Group((change,), "node addresses") for change in changes]
-            await self._memory.wait_for((await self._commit.commit(groups)).revision)
+        changes = _changes(self._memory, self._peers(), results)
+        await self._commit.write_each("node addresses", changes)
 
 
 def _changes(
@@ -225,6 +225,6 @@ def _changes(
         # Nobody expects a response from a home's router, so its silence is not worth a note.
         checks = {ip: ok for ip, ok in record.checks.items() if ok or ip in estimate}
         new = replace(record, public=found, contact=contact, checks=checks)
-        if new != (before := stored.pop(peer.node_id, None)):
-            changes.append(Update(new) if before else Create(new))
+        if new != stored.pop(peer.node_id, None):
+            changes.append(put(view, new))
     return [*changes, *map(Delete, stored.values())]

@@ -11,7 +11,6 @@ from urllib.parse import quote
 
 import msgspec
 import structlog
-from msgspec.structs import replace
 
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnector
@@ -19,12 +18,13 @@ from manager.controller_runner import Jobs
 from manager.plugins import plan
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.client_request import build_target
 from shoal.model.api.shoal_routes import PLUGIN_COPY_INSPECT
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Change, Delete
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from shoal.model.plugins import ClusterPlugin, PluginCopy
@@ -68,10 +68,7 @@ class PluginDistribution:
         for name, node in plan.changed_at_source(self._memory).items():
             if (content := await self._ask(node, "GET", name, _READ_SECONDS)) is None:
                 continue
-            key, known = (
-                ClusterPlugin.id_for(quote(name, safe="")),
-                plan.stored(self._memory).get(name),
-            )
+            key = ClusterPlugin.id_for(quote(name, safe=""))
             plugin = ClusterPlugin(
                 id=key,
                 name=name,
@@ -79,14 +76,8 @@ class PluginDistribution:
                 revision=msgspec.json.decode(content, type=PluginCopy).revision,
                 sealed=self._sealer.seal(content, key),
             )
-            changes.append(
-                Update(replace(plugin, guard=known.guard)) if known else Create(plugin)
-            )
-        if changes:
-            done = await self._commit.commit(
-                [Group((change,), "cluster plugin") for change in changes]
-            )
-            await self._memory.wait_for(done.revision)
+            changes.append(put(self._memory, plugin))
+        await self._commit.write_each("cluster plugin", changes)
 
     async def _send(
         self, order: plan.Order, plugin: ClusterPlugin | None, delays: Iterator[float]

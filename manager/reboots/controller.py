@@ -223,9 +223,7 @@ class RollingReboots:
                 yield Delete(mark)
 
     async def _write(self, *changes: Change) -> None:
-        if changes:
-            outcome = await self._commit.commit([Group(changes, "rolling reboot")])
-            await self._memory.wait_for(outcome.revision)
+        await self._commit.write([Group(changes, "rolling reboot")])
 
 
 def _reason(error: Exception) -> str:

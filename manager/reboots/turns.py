@@ -16,8 +16,9 @@ from manager.orchestration.orchestrator.shutdowns import moves_are_done, tasks_i
 from manager.reboots import obstacles
 from manager.reboots.requests import LIMIT, boot_of, ended, rank, refusal, why_needed
 from manager.serving import is_down
+from manager.store.keyed_changes import insert
 from manager.view import View, incarnation_of, is_shutting_down
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change, Update
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
@@ -174,7 +175,7 @@ class _Turn:
             boot_id=boot,
             is_requested=True,
         )
-        return Update(_entering(queue, RebootPhase.MOVING, now)), Create(mark)
+        return Update(_entering(queue, RebootPhase.MOVING, now)), insert(mark)
 
     def _move(self) -> _Changes:
         view, node, seen = self._view, self._node, self._seen

@@ -10,10 +10,11 @@ from manager.orchestration.replication.groups import services_using
 from manager.orchestration.scheduler.replicated_volumes import has_plain_volume, hostname_of
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.replication.status import status_of
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.api.replicated_volumes import VolumeChange, VolumeState
 from shoal.model.api.volume_transfer import VolumeHold
-from shoal.model.changes import Change, Create, Delete, Group, Update
+from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
@@ -51,12 +52,8 @@ class Plan(msgspec.Struct):
     def group(self, view: View, now: datetime) -> Group:
         """Return the changes; each request replaces the volume's earlier one."""
         changes: list[Change] = [Delete(request) for request in self.withdrawn]
-        for request in self.requests:
-            new = replace(request, created_at=now, updated_at=now)
-            if (old := view.keyed(VolumeRequest, request.name)) is None:
-                changes.append(Create(new))
-            else:
-                changes.append(Update(replace(new, version=old.version, guard=old.guard)))
+        stamped = (replace(new, created_at=now, updated_at=now) for new in self.requests)
+        changes += (put(view, request) for request in stamped)
         return Group(tuple(changes), f"on {self.node}" if self.node else "")
 
 

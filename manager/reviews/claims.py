@@ -6,9 +6,10 @@ from shlex import join
 from msgspec.structs import replace
 
 from manager.access.ownership import has_traces
+from manager.store.keyed_changes import put
 from manager.view import View, reviews_of
 from shoal.model.apps.settings import check_app_name
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change, Update
 from shoal.model.errors import AlreadyExists, Conflict, InvalidArgument, ResourceExhausted
 from shoal.model.git.reviews import (
     LIFETIME,
@@ -30,16 +31,15 @@ def configure(
     view: View, app: str, now: datetime, *, domain: str | None = None, limit: int | None = None
 ) -> Change:
     """Return the change of an app's review settings. None keeps one, and "" clears it."""
-    settings = replace(settings_of(view, app), updated_at=now)
+    new = ReviewSettings(id=ReviewSettings.id_for(app), created_at=now)
+    settings = replace(view.keyed(ReviewSettings, app) or new, updated_at=now)
     if domain is not None:
         settings = replace(settings, domain=domain and parse_review_domain(domain))
     if limit is not None:
         if not 1 <= limit <= MAX_LIMIT:
             raise InvalidArgument(f"the limit of review apps must be from 1 to {MAX_LIMIT}")
         settings = replace(settings, limit=limit)
-    if view.keyed(ReviewSettings, app) is None:
-        return Create(replace(settings, created_at=now))
-    return Update(settings)
+    return put(view, settings)  # even if nothing is new: `claim` relies on the conflict
 
 
 def claim(
@@ -72,9 +72,7 @@ def claim(
         updated_at=now,
     )
     settings = configure(view, app, now, domain=domain or None)
-    if stored is None:
-        return Create(record), settings
-    return (Update(record), settings) if domain else (Update(record),)
+    return (put(view, record), settings) if domain or not stored else (put(view, record),)
 
 
 def ending(review: ReviewApp, now: datetime) -> Change:

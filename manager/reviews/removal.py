@@ -158,8 +158,7 @@ class ReviewRemoval:
         return body
 
     async def _commit(self, changes: list[Change], reason: str) -> None:
-        outcome = await self._context.commit.commit([Group(tuple(changes), reason)])
-        await self._view.wait_for(outcome.revision)
+        await self._context.commit.write([Group(tuple(changes), reason)])
 
 
 def _of_services(view: View, kind: type[_Record], app: str) -> list[_Record]:

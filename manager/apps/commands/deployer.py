@@ -55,6 +55,7 @@ from manager.control.operations import Operations
 from manager.control.store_writer import ATTEMPTS
 from manager.keyed_kinds import PLAN_INPUTS, records_of
 from manager.store.codec import encode_object
+from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
@@ -70,7 +71,7 @@ from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
 from shoal.model.apps.warnings import warning_notices, warnings_in, warnings_last
-from shoal.model.changes import Change, Create, Group
+from shoal.model.changes import Change, Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.objects import Config, Network, Secret
@@ -349,7 +350,8 @@ class Deployer:
         batch, is_all = _first_batch([step for step in plan.objects if step.changes])
         changes = [change for step in batch for change in step.changes]
         changes += plan.version_changes if is_all else ()
-        if Create(plan.version) in changes and plan.version.source != ENGINE_API:
+        is_new = insert(plan.version) in changes
+        if is_new and plan.version.source != ENGINE_API:
             commit = target.deploy.commit if target.deploy else None
             changes += noting(self._memory, plan.version, current_caller(), commit)
         if is_all and isinstance(target.intent, Scale):
@@ -357,7 +359,7 @@ class Deployer:
         elif is_all and (plan.services or not is_of_settings):
             whole = replace(plan, objects=first.objects)
             wanted = new_rollout(self._operations, target, whole, current_caller(), now)
-            wanted, is_new = replace(wanted, timeout=patience), Create(plan.version) in changes
+            wanted = replace(wanted, timeout=patience)
             changes.append(recording(self._operations, wanted, is_new_version=is_new))
         if is_all and isinstance(target.intent, Edit | Scale):
             edits = (step.spec_change for step in plan.services)

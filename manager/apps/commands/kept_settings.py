@@ -7,9 +7,10 @@ from manager.apps.records.settings import present, read_settings
 from manager.apps.specs.spec_entries import container_of
 from manager.apps.volumes.volume_removal import AppVolumes
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.apps.settings import SettingsHold
-from shoal.model.changes import Change, Create
+from shoal.model.changes import Change
 
 
 def are_needed(view: View, sealer: Sealer, app: str, volumes: AppVolumes) -> bool:
@@ -32,5 +33,4 @@ def secret_ids(view: View, sealer: Sealer, app: str) -> set[str]:
 
 def holding(view: View, app: str, now: datetime) -> tuple[Change, ...]:
     """Return the change that makes a repeated removal keep the settings too."""
-    hold = SettingsHold(id=SettingsHold.id_for(app), created_at=now, updated_at=now)
-    return () if view.keyed(SettingsHold, app) else (Create(hold),)
+    return edit(view, SettingsHold, app, now)

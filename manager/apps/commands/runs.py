@@ -20,6 +20,7 @@ from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.control.wait_until import wait_until
 from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.store.keyed_changes import insert
 from shoal.common.aio.stalls import awake_time
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
@@ -77,7 +78,7 @@ class Runs:
                 may_start=request.detach,
                 is_server=serves,
             )
-            changes = (Create(service), Create(record))
+            changes = (Create(service), insert(record))
             return Group(changes, "one-off task", unchanged_objects=(origin.id,)), service
 
         return await uninterrupted(self._operations.writer.write(decide))

@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from manager.apps.records.settings import added_domains
 from manager.ingress.port_conflicts import web_ports
+from manager.store.keyed_changes import delete, edit
 from manager.view import View
 from shoal.model.apps.domains import AddedDomain, AppDomains, label_routes, own_routes
 from shoal.model.apps.names import service_key
 from shoal.model.apps.versions import short_name
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 from shoal.model.defaults import endpoint_of, is_job
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
 from shoal.model.ingress.domain_label import MAX_DOMAINS, DomainRoute, parse_pasted_route
@@ -98,16 +99,12 @@ def record_changes(
     for name, domain in new.items():  # repeating a request changes only who vouches for it
         if (old := kept.get(name)) and (old.service, old.port) == (domain.service, domain.port):
             new[name] = replace(old, by_admin=old.by_admin or domain.by_admin)
-    domains, record = tuple((kept | new).values()), view.keyed(AppDomains, app)
-    if domains == before:
+    if (domains := tuple((kept | new).values())) == before:
         return ()
-    if record is None:
-        identity = AppDomains.id_for(app)
-        return (
-            Create(AppDomains(id=identity, created_at=now, updated_at=now, domains=domains)),
-        )
     return (
-        Update(replace(record, domains=domains, updated_at=now)) if domains else Delete(record),
+        edit(view, AppDomains, app, now, domains=domains)
+        if domains
+        else delete(view, AppDomains, app)
     )
 
 

@@ -18,11 +18,12 @@ from manager.control.lookup import visible_networks
 from manager.orchestration.allocator.addresses import range_of_pool
 from manager.orchestration.allocator.fixed_addresses import has_chosen_subnet
 from manager.orchestration.allocator.networks import chosen_pools
+from manager.store.keyed_changes import delete, edit
 from manager.view import View
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.apps.versions import app_of
 from shoal.model.autoscaling.settings import most_replicas, scale_settings
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 from shoal.model.defaults import Mode, endpoint_of, is_job, mode_of, replicas_of
 from shoal.model.endpoint_options import fixed_addresses
 from shoal.model.formats.addresses import address_to_int, family_of
@@ -69,23 +70,13 @@ def plan_addresses(view: View, target: Target, now: datetime) -> PlannedAddresse
             spare -= virtual_ips
         if spare <= 0:
             full.add(network.id)
-    identity = AddressPlan.id_for(target.app.name)
-    plan = replace(
-        stored or AddressPlan(id=identity, created_at=now, updated_at=now),
-        reserved=reserved,
-        without_virtual_ips=tuple(small),
+    app = target.app.name
+    changes = (
+        edit(view, AddressPlan, app, now, reserved=reserved, without_virtual_ips=tuple(small))
+        if reserved or small
+        else delete(view, AddressPlan, app)
     )
-    return PlannedAddresses(_changes(stored, plan, now), frozenset(full), tuple(notices))
-
-
-def _changes(
-    stored: AddressPlan | None, plan: AddressPlan, now: datetime
-) -> tuple[Change, ...]:
-    if not plan.reserved and not plan.without_virtual_ips:
-        return (Delete(stored),) if stored is not None else ()
-    if stored is None:
-        return (Create(plan),)
-    return (Update(replace(plan, updated_at=now)),) if plan != stored else ()
+    return PlannedAddresses(changes, frozenset(full), tuple(notices))
 
 
 def _no_virtual_ips(network: Network) -> str:

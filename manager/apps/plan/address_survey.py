@@ -9,11 +9,10 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from urllib.parse import urlencode
 
-from msgspec.structs import replace
-
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.serving import is_deployed_app, is_down
 from manager.store.commit import Commit
+from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
 from manager.view import View
 from shoal.common.engine_http.callers import acting_as
@@ -27,7 +26,7 @@ from shoal.model.apps.port_addresses import (
 )
 from shoal.model.apps.versions import app_of
 from shoal.model.audit import SHOAL
-from shoal.model.changes import Change, Create, Event, Group, Update
+from shoal.model.changes import Change, Event, Group
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.states import TaskState
@@ -72,11 +71,8 @@ def known_states(view: View, app: str, survey: AddressSurvey) -> AddressSurvey:
 
 
 def record_changes(view: View, app: str, states: AddressSurvey) -> tuple[Change, ...]:
-    stored = view.keyed(PortAddresses, app)
-    if stored is None:
-        record = PortAddresses(id=PortAddresses.id_for(app), states=states)
-        return (Create(record),) if states else ()
-    return (Update(replace(stored, states=states)),) if stored.states != states else ()
+    is_needed = states or view.keyed(PortAddresses, app) is not None
+    return edit(view, PortAddresses, app, None, states=states) if is_needed else ()
 
 
 def affects_addresses(event: Event, _: View) -> bool:
@@ -113,7 +109,7 @@ class AddressFinder:
             for app, addresses in used.items()
             if (changes := self._changes(app, {one: survey[one] for one in addresses}))
         ]:
-            await memory.wait_for((await self._commit.commit(groups)).revision)
+            await self._commit.write(groups)
         is_awaited = any(
             task.wanted and task.status.state is TaskState.PENDING
             for service in services

@@ -8,10 +8,11 @@ from msgspec.structs import replace
 from manager.control.lookup import visible_networks
 from manager.orchestration.allocator.network_growth import RESERVED, ipv4_capacity
 from manager.orchestration.orchestrator.readiness import readiness_of
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.apps.versions import app_of
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change, Update
 from shoal.model.defaults import endpoint_of, is_job
 from shoal.model.formats.addresses import network_of
 from shoal.model.objects import Network, Service
@@ -34,20 +35,16 @@ def growth_changes(
         default = 2 ** (32 - cluster.subnet_size) - RESERVED
         if needed < (ipv4_capacity(network) if network.allocated else default * 3 // 4):
             continue
-        stored = view.keyed(NetworkDemand, network.id)
-        demand = replace(
-            stored
-            or NetworkDemand(id=NetworkDemand.id_for(network.id), created_at=now, addresses=0),
+        if demand := edit(
+            view,
+            NetworkDemand,
+            network.id,
+            now,
             addresses=2 * needed,
             extends=network.allocated,
-            updated_at=now,
-        )
-        if stored is None or (stored.addresses, stored.extends) != (
-            demand.addresses,
-            demand.extends,
         ):
             wake_allocator = Update(replace(network, updated_at=now))
-            yield network, [wake_allocator, Update(demand) if stored else Create(demand)]
+            yield network, [wake_allocator, *demand]
 
 
 def _is_automatic(network: Network) -> bool:

@@ -10,11 +10,12 @@ from manager.apps.records.journal_outcomes import with_outcomes
 from manager.apps.records.overrides import with_overrides, with_overtaken
 from manager.apps.records.versions import running_rollout, stored_versions
 from manager.store.codec import encode_object
+from manager.store.keyed_changes import insert, put
 from manager.view import View
 from shoal.model.apps.ledger import AppLedger
 from shoal.model.apps.scale import are_same_specs
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.errors import InvalidArgument, NotFound
 
 VERSION_BYTES = 1 << 20
@@ -55,12 +56,12 @@ def history_changes(view: View, history: History) -> tuple[Change, ...]:
     for version in history.versions:
         if (before := stored.pop(version.number, None)) is None:
             _check_size(version)
-            changes.append(Create(version))
+            changes.append(insert(version))
         elif before != version:
             changes.append(Update(version))
     changes += map(Delete, stored.values())
-    if (ledger := view.keyed(AppLedger, history.app)) != history.ledger:
-        changes.append(Update(history.ledger) if ledger else Create(history.ledger))
+    if view.keyed(AppLedger, history.app) != history.ledger:
+        changes.append(put(view, history.ledger))
     return tuple(changes)
 
 

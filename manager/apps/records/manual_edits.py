@@ -11,12 +11,13 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.apps.specs.service_specs import without_platforms
+from manager.store import keyed_changes
 from manager.view import View
 from shoal.model.apps.domains import own_routes
 from shoal.model.apps.records import AppEdits, ManualEdit
 from shoal.model.audit import Caller
 from shoal.model.autoscaling.settings import MANUAL_LABEL, active_scale_settings
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 from shoal.model.defaults import Mode, mode_of, replicas_of
 from shoal.model.ingress.domain_label import DOMAIN_LABEL
 from shoal.model.shoal_labels import ADDED_DOMAINS, DOMAIN_FROM_FLAG
@@ -68,13 +69,9 @@ def storing_edits(
 ) -> tuple[Change, ...]:
     if edits == edits_of(view, app):
         return ()
-    if (stored := view.keyed(AppEdits, app)) is None:
-        return (
-            Create(
-                AppEdits(id=AppEdits.id_for(app), created_at=now, updated_at=now, edits=edits)
-            ),
-        )
-    return (Update(replace(stored, edits=edits, updated_at=now)) if edits else Delete(stored),)
+    if not edits:
+        return keyed_changes.delete(view, AppEdits, app)
+    return keyed_changes.edit(view, AppEdits, app, now, edits=edits)
 
 
 def with_edit(

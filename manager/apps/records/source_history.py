@@ -14,11 +14,12 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.service_source import Applied, DeployedProject, ServiceSource
 from manager.apps.records.stored_compose_files import copy_for_old_managers, read_files
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.apps.compose_files import WrittenProject, app_owner
 from shoal.model.apps.settings import VersionSources
 from shoal.model.apps.versions import ENGINE_API, AppVersion
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete
 from shoal.model.spec.service import ServiceSpec
 
 _MAX_BYTES = 600 << 10
@@ -116,13 +117,11 @@ class SourceHistory:
         entries = {**sources, _APP: ServiceSource(next(same, DeployedProject(files)))}
         changes = list(copy_for_old_managers(self._view, self._sealer, self._app, files, now))
         if number not in self._records or self._entries(number) != entries:
-            changes.append(self._storing(number, entries, now))
+            changes += self._storing(number, entries, now)
         if not changes:
             return []
         if self._unrecorded not in (0, number):
-            changes.append(
-                self._storing(self._unrecorded, self._sources(self._unrecorded), now)
-            )
+            changes += self._storing(self._unrecorded, self._sources(self._unrecorded), now)
         needed = {number, *self._versions}
         for facts in self.history.ledger.versions.values():
             needed.update(facts.sources)
@@ -130,16 +129,10 @@ class SourceHistory:
         # Older managers take the last one for the versions of the Engine API that follow it.
         return changes + [Delete(self._records[old]) for old in gone[:-1]]
 
-    def _storing(self, number: int, sources: Sources, now: datetime) -> Change:
-        identity = VersionSources.id_for(f"{self._app}/{number}")
-        sealed = self._sealer.seal(_packed(sources), identity)
-        if (record := self._records.get(number)) is not None:
-            return Update(replace(record, sealed_text=sealed, updated_at=now))
-        return Create(
-            VersionSources(
-                id=identity, created_at=now, updated_at=now, number=number, sealed_text=sealed
-            )
-        )
+    def _storing(self, number: int, sources: Sources, now: datetime) -> tuple[Change, ...]:
+        name = f"{self._app}/{number}"
+        sealed = self._sealer.seal(_packed(sources), VersionSources.id_for(name))
+        return edit(self._view, VersionSources, name, now, number=number, sealed_text=sealed)
 
 
 def app_files(view: View, sealer: Sealer, app: str) -> WrittenProject | None:

@@ -3,14 +3,14 @@
 from datetime import datetime
 
 import msgspec
-from msgspec.structs import replace
 
 from manager.capabilities import managers_have
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import delete, edit
 from manager.view import View
 from shoal.model.apps.compose_files import ComposeFiles, WrittenProject, app_owner
 from shoal.model.capabilities import Capability
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 
 
 def read_files(view: View, sealer: Sealer, owner: str) -> WrittenProject | None:
@@ -23,18 +23,12 @@ def file_changes(
     view: View, sealer: Sealer, owner: str, project: WrittenProject | None, now: datetime
 ) -> tuple[Change, ...]:
     """Replace the owner's files; None removes them. Even comments can contain passwords."""
-    present = view.keyed(ComposeFiles, owner)
     if project is None:
-        return (Delete(present),) if present else ()
+        return delete(view, ComposeFiles, owner)
     if project == read_files(view, sealer, owner):
         return ()
-    identity = ComposeFiles.id_for(owner)
-    sealed = sealer.seal(project.encoded(), identity)
-    if present is not None:
-        return (Update(replace(present, sealed_text=sealed, updated_at=now)),)
-    return (
-        Create(ComposeFiles(id=identity, created_at=now, updated_at=now, sealed_text=sealed)),
-    )
+    sealed = sealer.seal(project.encoded(), ComposeFiles.id_for(owner))
+    return edit(view, ComposeFiles, owner, now, sealed_text=sealed)
 
 
 def copy_for_old_managers(

@@ -2,11 +2,12 @@
 
 from msgspec.structs import replace
 
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.apps.records import Commit, VersionNote
 from shoal.model.apps.versions import ENGINE_API, SHOAL_DEPLOY, AppVersion
 from shoal.model.audit import Caller, CallerKind, clipped
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete
 from shoal.model.defaults import image_of
 from shoal.model.objects import EPOCH
 
@@ -30,16 +31,17 @@ def noting(
     stored = {other.number: other for other in view.all_keyed(AppVersion, version.app)}
     if version.source != SHOAL_DEPLOY:
         commit = _inherited_commit(view, version, stored)
-    key = f"{version.app}/{version.number}"
-    present = view.keyed(VersionNote, key)
-    note = replace(
-        present or VersionNote(id=VersionNote.id_for(key), source="", person=""),
+    note = edit(
+        view,
+        VersionNote,
+        f"{version.app}/{version.number}",
+        None,
         created_at=EPOCH if version.source == ENGINE_API else version.created_at,
         source=version.source,
         person=clipped(caller.name if caller.kind is CallerKind.PERSON else str(caller)),
         commit=_clipped(commit) if commit else None,
     )
-    if note == present:
+    if not note:
         return ()
     oldest = version.number - 1  # this one may be stored in the same transaction
     pruned = (
@@ -47,7 +49,7 @@ def noting(
         for old in view.all_keyed(VersionNote, version.app)
         if (number := int(old.id.rpartition("/")[2])) not in stored and number < oldest
     )
-    return (Update(note) if present else Create(note), *pruned)
+    return (*note, *pruned)
 
 
 def _inherited_commit(

@@ -5,12 +5,13 @@ from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.app_definitions import AppArrival
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.versions import app_of
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.objects import Service
 from shoal.model.volumes.locations import AnonymousVolumes
 
@@ -24,9 +25,9 @@ def arriving(
         return
     if arrival.is_stopped and may_stop:
         key = ServiceStop.id_for(service.id)
-        yield Create(ServiceStop(id=key, updated_at=now, spec_version=service.spec_version))
+        yield insert(ServiceStop(id=key, updated_at=now, spec_version=service.spec_version))
     if (paths := arrival.anonymous) is not None:
-        yield Create(
+        yield insert(
             AnonymousVolumes(
                 id=AnonymousVolumes.id_for(service.id),
                 node_id=paths.node_id,
@@ -37,8 +38,8 @@ def arriving(
     # What a deployer wrote stays marked. A deployer's own write adds these records itself.
     if by_admin and arrival.private_names:
         key = PrivateRouteNames.id_for(service.id)
-        yield Create(PrivateRouteNames(id=key, names=arrival.private_names))
+        yield insert(PrivateRouteNames(id=key, names=arrival.private_names))
     if by_admin and arrival.is_deployers_sidecar:
-        yield Create(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
+        yield insert(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
     rest = {other: found for other, found in record.services.items() if other != name}
     yield Update(replace(record, services=rest)) if rest else Delete(record)

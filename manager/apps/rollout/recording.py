@@ -16,10 +16,11 @@ from manager.apps.specs.service_specs import has_open_replicas
 from manager.control.credentials import registry_auth_of
 from manager.control.operations import Operations
 from manager.ingress.traefik_service import proxy_service
+from manager.store.keyed_changes import insert, put
 from manager.view import is_stopped
 from shoal.model.apps.versions import VersionState, short_name
 from shoal.model.audit import Caller
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change, Update
 from shoal.model.ingress.routes import certificate_names
 from shoal.model.rollouts import AppRollout, StoredStep
 
@@ -87,12 +88,11 @@ def recording(operations: Operations, wanted: AppRollout, *, is_new_version: boo
     """Return the change that starts a rollout, or lets the running one stand in for it."""
     stored = operations.memory.keyed(AppRollout, wanted.app)
     if stored is None:
-        return Create(wanted)
+        return insert(wanted)
     requests = (*stored.requests, *wanted.requests)[-_KEPT_REQUESTS:]
     if is_new_version or not _includes(operations, stored, wanted):
         earlier = (stored.app_version, stored.result) if stored.result else None
-        wanted = replace(wanted, requests=requests, earlier=earlier)
-        return Update(replace(wanted, version=stored.version, guard=stored.guard))
+        return put(operations.memory, replace(wanted, requests=requests, earlier=earlier))
     email = stored.ingress_email
     if not email and wanted.ingress_email is not None and not stored.caller.is_limited:
         email = wanted.ingress_email

@@ -10,10 +10,11 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.slots import unreachable
+from manager.store.keyed_changes import delete, put
 from manager.view import View
 from shoal.model.apps.lifecycle import OneOff, ServiceStop
 from shoal.model.apps.versions import short_name
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Update
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ids import ServiceID
 from shoal.model.objects import Service
@@ -21,13 +22,9 @@ from shoal.model.objects import Service
 
 def stopping(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
     """Return the changes that store the service, and stop it with this spec."""
-    present = view.keyed(ServiceStop, service.id)
-    record = replace(
-        present or ServiceStop(id=ServiceStop.id_for(service.id), spec_version=0),
-        spec_version=service.spec_version,
-        updated_at=now,
-    )
-    return _written(service, now), Update(record) if present else Create(record)
+    key = ServiceStop.id_for(service.id)
+    record = ServiceStop(id=key, updated_at=now, spec_version=service.spec_version)
+    return _written(service, now), put(view, record)
 
 
 def starting(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
@@ -37,8 +34,7 @@ def starting(view: View, service: Service, now: datetime) -> tuple[Change, ...]:
             f"the one-off task {run} runs the program of {short_name(service.spec)} on the same"
             " data: end that `shoal run` first"
         )
-    record = view.keyed(ServiceStop, service.id)
-    return _written(service, now), *((Delete(record),) if record else ())
+    return _written(service, now), *delete(view, ServiceStop, service.id)
 
 
 def server_run(view: View, service: Service) -> str:

@@ -8,7 +8,6 @@ from collections.abc import Callable, Collection, Sequence
 from datetime import datetime
 
 import structlog
-from msgspec.structs import replace
 
 from manager.apps.records.history import History
 from manager.apps.records.history_store import history_changes
@@ -16,14 +15,16 @@ from manager.apps.records.manual_edits import REPLICAS, edits_in_effect, edits_o
 from manager.apps.state.failed_values import judged_history
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator import spec_journal
+from manager.store import keyed_changes
 from manager.store.draft import Draft
 from manager.store.tables import Tables
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.apps.journal import journal_key
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
-from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.changes import Change, Group
 from shoal.model.errors import ClusterError
+from shoal.model.objects import KeyedObject
 from shoal.model.rebalancing import RebalancedServices
 from shoal.model.volumes.written_volumes import AppImageVolumes, ImageVolume
 
@@ -60,60 +61,33 @@ class AppRecords:
         await self.write(decide)
 
     async def set_origin(self, origin: ProjectOrigin) -> None:
-        def decide() -> Change | None:
-            stored, now = self._memory.keyed(AppOrigin, self._app), self._clock.now()
-            if stored is None:
-                identity = AppOrigin.id_for(self._app)
-                return Create(
-                    AppOrigin(id=identity, created_at=now, updated_at=now, origin=origin)
-                )
-            if stored.origin == origin:
-                return None
-            return Update(replace(stored, origin=origin, updated_at=now))
-
-        await self._write(decide)
+        await self.write(lambda: self._editing(AppOrigin, origin=origin))
 
     async def rebalance(self, services: Collection[str]) -> None:
         """Let these services be rebalanced by default, and forget those that are gone."""
 
-        def decide() -> Change | None:
-            view, now = self._memory, self._clock.now()
-            stored = view.keyed(RebalancedServices, self._app)
-            kept = filter(view.service_named, stored.names) if stored else ()
-            names = tuple(sorted({*kept, *services}))
-            if stored is None:
-                identity = RebalancedServices.id_for(self._app)
-                return Create(
-                    RebalancedServices(id=identity, created_at=now, updated_at=now, names=names)
-                )
-            if stored.names == names:
-                return None
-            return Update(replace(stored, names=names, updated_at=now))
+        def decide() -> Sequence[Change]:
+            stored = self._memory.keyed(RebalancedServices, self._app)
+            kept = filter(self._memory.service_named, stored.names) if stored else ()
+            return self._editing(RebalancedServices, names=tuple(sorted({*kept, *services})))
 
-        await self._write(decide)
+        await self.write(decide)
 
     async def pin_written_volumes(self) -> None:
         """Let written anonymous volumes pin the app's services from now on."""
-
-        def decide() -> Change | None:
-            if self._memory.keyed(AppImageVolumes, self._app) is not None:
-                return None
-            identity, now = AppImageVolumes.id_for(self._app), self._clock.now()
-            return Create(AppImageVolumes(id=identity, created_at=now, updated_at=now))
-
-        await self._write(decide)
+        await self.write(lambda: self._editing(AppImageVolumes))
 
     async def note_announced(self, volumes: Collection[ImageVolume]) -> None:
         """Record that a deploy has printed its notice about these volumes."""
 
-        def decide() -> Change | None:
+        def decide() -> Sequence[Change]:
             if (stored := self._memory.keyed(AppImageVolumes, self._app)) is None:
-                return None
+                return ()
             kept = (old for old in stored.announced if self._memory.service_named(old.service))
             announced = tuple(dict.fromkeys((*kept, *volumes)))
-            return Update(replace(stored, announced=announced, updated_at=self._clock.now()))
+            return self._editing(AppImageVolumes, announced=announced)
 
-        await self._write(decide)
+        await self.write(decide)
 
     async def forget_edits(
         self, services: Collection[str], unscaled: Collection[str], until: datetime
@@ -140,8 +114,8 @@ class AppRecords:
 
         await self.write(decide)
 
-    async def _write(self, decide: Callable[[], Change | None]) -> None:
-        await self.write(lambda: (change,) if (change := decide()) else ())
+    def _editing(self, kind: type[KeyedObject], **fields: object) -> Sequence[Change]:
+        return keyed_changes.edit(self._memory, kind, self._app, self._clock.now(), **fields)
 
     async def write(self, decide: Callable[[], Sequence[Change]]) -> None:
         def group() -> tuple[Group, None]:

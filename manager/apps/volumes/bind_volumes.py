@@ -3,16 +3,15 @@
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 
-from msgspec.structs import replace
-
 from manager.apps.records.versions import current_specs, stored_versions
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
 from manager.orchestration.scheduler.volume_claims import report_of
+from manager.store.keyed_changes import delete, edit
 from manager.view import View, primary_of
 from shoal.model.apps.bind_records import AppBinds, BindVolume
 from shoal.model.apps.project_binds import bind_path, file_images
 from shoal.model.apps.versions import AppVersion, app_of
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 from shoal.model.objects import Node
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.volumes.local_volumes import volume_mounts
@@ -106,13 +105,10 @@ def record_changes(
         for path, volume in (stored.volumes.items() if stored is not None else ())
         if path in mounted or _exists(view, volume.name)
     }
-    record = replace(
-        stored or AppBinds(id=AppBinds.id_for(app), created_at=now),
-        volumes={**kept, **volumes},
-        admin_images=tuple(sorted(in_use & {*admin_images(view, app), *uploaded_by_admin})),
-    )
-    if not record.volumes and not record.admin_images:
-        yield from (Delete(stored),) if stored is not None else ()
-    elif record != stored:
-        record = replace(record, updated_at=now)
-        yield Create(record) if stored is None else Update(record)
+    images = tuple(sorted(in_use & {*admin_images(view, app), *uploaded_by_admin}))
+    if kept or volumes or images:
+        yield from edit(
+            view, AppBinds, app, now, volumes={**kept, **volumes}, admin_images=images
+        )
+    else:
+        yield from delete(view, AppBinds, app)

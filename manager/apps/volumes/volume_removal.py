@@ -12,13 +12,14 @@ from manager.apps.records.history_store import read_history
 from manager.apps.records.versions import stored_versions
 from manager.apps.volumes.external_volumes import named_volumes
 from manager.orchestration.scheduler import anonymous_volumes
+from manager.store.keyed_changes import delete, edit
 from manager.view import View, adopted_volumes
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.api.apps import AppRemoval
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.apps.records import ExternalVolumes
 from shoal.model.apps.versions import AppVersion, app_of, short_name
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 from shoal.model.errors import ClusterError, Conflict, NotFound
 from shoal.model.objects import Service
 from shoal.model.spec.service import ServiceSpec
@@ -69,13 +70,9 @@ class AppVolumes:
         names = tuple(
             sorted(n for n in self._external if n in known or n.startswith(f"{self._app}_"))
         )
-        stored = self._view.keyed(ExternalVolumes, self._app)
-        if stored is None:
-            record = ExternalVolumes(id=ExternalVolumes.id_for(self._app), updated_at=now)
-            return (Create(replace(record, names=names)),) if names else ()
-        return (
-            Update(replace(stored, names=names, updated_at=now)) if names else Delete(stored),
-        )
+        if not names:
+            return delete(self._view, ExternalVolumes, self._app)
+        return edit(self._view, ExternalVolumes, self._app, now, names=names)
 
     async def plan(self, nodes: VolumeNodes, removal: AppRemoval) -> AppRemoval:
         """Add to `removal` which volumes would be deleted, and which kept."""

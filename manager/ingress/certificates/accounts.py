@@ -14,9 +14,10 @@ from manager.ingress.certificates.inventory import digest
 from manager.ingress.certificates.names import directory_of
 from manager.ingress.certificates.records import Records
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import insert
 from shoal.common.clock import Clock
 from shoal.common.pki.certificates import new_key_pem
-from shoal.model.changes import Create
+from shoal.model.changes import Change
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import AcmeAccount
 
@@ -63,13 +64,13 @@ class Accounts:
             await self._save(account.directory, retry_after=error.until)
             raise
 
-    def _create(self, directory: str) -> list[Create]:
+    def _create(self, directory: str) -> list[Change]:
         identity, now = AcmeAccount.id_for(digest(directory)), self._clock.now()
         if self._records.memory.find(identity) is not None:
             return []
         key = self._sealer.seal(new_key_pem(), identity)
         return [
-            Create(
+            insert(
                 AcmeAccount(id=identity, created_at=now, directory=directory, sealed_key=key)
             )
         ]

@@ -11,10 +11,10 @@ from manager.ingress.certificates.ordering import Checks, OrderAttempt
 from manager.ingress.certificates.records import Records
 from manager.store.commit import Commit
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import insert, put
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
-from shoal.model.changes import Change, Create
+from shoal.model.changes import Change
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.ingress.certificates import IngressCA
 
@@ -64,7 +64,7 @@ class Issuer:
             return plan.changes[:_BATCH]
         ca = self._memory.keyed(IngressCA, CA_NAME)
         if ca is None:
-            return [Create(cluster_ca.new_ca(self._sealer, now))]
+            return [insert(cluster_ca.new_ca(self._sealer, now))]
         signed = (cluster_ca.sign(ca, name, self._sealer, now) for name in plan.sign[:_BATCH])
         return [put(self._memory, certificate) for certificate in signed]
 

@@ -7,13 +7,11 @@ from msgspec.structs import replace
 
 from manager.store.commit import Commit
 from manager.store.memory import Memory
-from shoal.model.changes import Change, Group, Update
+from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.certificates import AcmeAccount, CertificateOrder
 
 Record = TypeVar("Record", CertificateOrder, AcmeAccount)
-
-_TRIES = 5
 
 
 class NotStored(Unavailable):
@@ -38,15 +36,7 @@ class Records:
 
     async def write(self, decide: Callable[[], Iterable[Change]]) -> None:
         """Commit changes, recomputing them on conflict; wait until they are readable."""
-        for _ in range(_TRIES):
-            changes = tuple(decide())
-            if not changes:
-                return
-            try:
-                outcome = await self._commit.commit([Group(changes, "certificates")])
-            except ClusterError as error:
-                raise NotStored(str(error)) from error
-            await self.memory.wait_for(outcome.revision)
-            if not outcome.conflicts:
-                return
-        raise NotStored("this manager is no longer the leader, or the writes keep conflicting")
+        try:
+            await self._commit.write_decided("certificates", decide)
+        except ClusterError as error:
+            raise NotStored(str(error)) from error

@@ -23,8 +23,7 @@ from manager.store.memory import Memory
 from manager.view import View, has_mesh, public_addresses_of
 from shoal.common.clock import Clock, monotonic
 from shoal.common.error_text import printable
-from shoal.model.changes import Change, Delete, Group, Update
-from shoal.model.errors import Unavailable
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.ingress.dns_records import (
     DnsAddresses,
     DnsZone,
@@ -42,7 +41,7 @@ _TICK_SECONDS = 5.0
 _SLOW_CALL_SECONDS = 10.0
 _CHECK_SECONDS, _RECHECK_SECONDS = 20.0, 5.0
 _CHECKS_AT_ONCE = 50
-_TRIES = 5
+_REASON = "DNS records"
 
 
 class _Attempt(Struct, frozen=True, kw_only=True):
@@ -93,7 +92,7 @@ class DnsRecords:
 
     async def reconcile(self) -> float | None:
         self._retry_lookups_after_a_command()
-        await self._write(self._decide)
+        await self._commit.write_decided(_REASON, self._decide)
         zones = self._memory.all_keyed(DnsZone)
         active = {zone.name: zone for zone in zones if not why_paused(self._memory, zone)}
         for name in [*self._attempts]:
@@ -126,18 +125,6 @@ class DnsRecords:
         new = addresses.choose(view, stored, self._standings, now)
         self._lookups = {url: got for url, got in self._lookups.items() if url in self._urls()}
         yield from _changed(view, stored, replace(new, lookups=dict(self._lookups)))
-
-    async def _write(self, decide: Callable[[], Iterable[Change]]) -> None:
-        for _ in range(_TRIES):
-            if not (changes := tuple(decide())):
-                return
-            outcome = await self._commit.commit([Group(changes, "DNS records")])
-            await self._memory.wait_for(outcome.revision)
-            if not outcome.conflicts:
-                return
-        raise Unavailable(
-            "this manager is no longer the leader, or the writes keep conflicting"
-        )
 
     def _start_checks(self) -> None:
         """Request port 80 of the ingress nodes. On a mesh, `manager.mesh.reachability` does."""
@@ -234,7 +221,8 @@ class DnsRecords:
     async def _sync(self, zone: DnsZone, attempt: _Attempt) -> None:
         job = Sync(attempt.wish, attempt.refused)
         outcome = await self._outside.call(access_of(zone, self._sealer), job)
-        await self._write(partial(_after_sync, self._memory, zone, outcome, self._clock.now()))
+        after = partial(_after_sync, self._memory, zone, outcome, self._clock.now())
+        await self._commit.write_decided(_REASON, after)
         reason = outcome.error or next(iter(outcome.errors.values()), "")
         if reason and not attempt.has_errors:
             _log.warning("DNS records not written", zone=zone.name, reason=reason)

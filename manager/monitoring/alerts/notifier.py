@@ -80,8 +80,7 @@ class _Notifier:
             return True
         try:
             async with asyncio.timeout(OUTCOME_SECONDS):
-                outcome = await self._context.commit.commit(wanted)
-                await self._memory.wait_for(outcome.revision)
+                outcome = await self._context.commit.write(wanted)
         except (Unavailable, TimeoutError) as error:
             _log.info("alerts not stored yet", reason=str(error))
             return False

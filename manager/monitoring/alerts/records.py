@@ -11,7 +11,7 @@ from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.alerts import TIMERS_NAME, Alert, AlertChannel, AlertSilence, AlertTimers
 from shoal.model.audit import SHOAL, Entry
-from shoal.model.changes import Create, Delete, Group, Record, Update
+from shoal.model.changes import Delete, Group, Record, Update
 
 KEPT_RESOLVED = 100
 _TIMERS_RENEWED, _TIMERS_TRUSTED = timedelta(minutes=1), timedelta(minutes=5)
@@ -24,10 +24,8 @@ def saving(view: View, alerts: Iterable[Alert]) -> Iterator[Group]:
         records = [] if stored else [_entry(alert, "fire", alert.created_at)]
         if alert.resolved_at and not (stored and stored.resolved_at):
             records.append(_entry(alert, "resolve", alert.resolved_at))
-        if stored is None:
-            yield Group((Create(alert),), records=tuple(records))
-        elif (new := replace(alert, version=stored.version, guard=stored.guard)) != stored:
-            yield Group((Update(new),), records=tuple(records))
+        if not stored or replace(alert, version=stored.version, guard=stored.guard) != stored:
+            yield Group((put(view, alert),), records=tuple(records))
 
 
 def recent_timers(view: View, now: datetime) -> AlertTimers | None:

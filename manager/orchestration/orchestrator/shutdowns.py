@@ -13,8 +13,9 @@ from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import stopping
 from manager.sidecars import is_blocked, is_living
 from manager.stop_times import stop_time
+from manager.store.keyed_changes import insert
 from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
-from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.defaults import (
     DEFAULT_STOP_GRACE,
     endpoint_of,
@@ -118,7 +119,7 @@ def _begin(record: NodeShutdown | None, node: Node, boot_id: str, now: datetime)
         began_at=now,
     )
     if record is None:
-        return _deciding(Create(new), reason=shutdown_reason(node.name))
+        return _deciding(insert(new), reason=shutdown_reason(node.name))
     if record.boot_id != boot_id:
         new = replace(new, guard=record.guard)
     elif record.began_at is None or is_in_future(record.began_at, now):

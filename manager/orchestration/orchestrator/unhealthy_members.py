@@ -19,11 +19,12 @@ from manager.orchestration.orchestrator.node_health import cluster_grace_period
 from manager.orchestration.orchestrator.slots import may_restart, slot_key_of
 from manager.replicas import effective_replicas
 from manager.serving import gets_requests, is_unhealthy
+from manager.store.keyed_changes import put
 from manager.view import View
 from shoal.model.apps.unhealthy_members import UnhealthyMember
 from shoal.model.apps.versions import app_of, short_name
 from shoal.model.capabilities import Capability
-from shoal.model.changes import Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import Decision, Delete, Group
 from shoal.model.container import HealthConfig
 from shoal.model.defaults import from_nanoseconds
 from shoal.model.formats.wording import first_names
@@ -55,11 +56,10 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             record, due = _judged(view, task, record, now)
             wakes += [due] if due else []
             if record != stored:
-                change: Change = Update(record) if stored else Create(record)
                 witnesses = tuple(peer.id for peer in _peer_tasks(view, task))
                 verdict = "is replaced" if record.is_replaced else "keeps running"
                 reason = f"unhealthy member {task.name} {verdict}"
-                groups.append(Group((change,), reason, unchanged_statuses=witnesses))
+                groups.append(Group((put(view, record),), reason, unchanged_statuses=witnesses))
     groups += (Group((Delete(r),), "the member is healthy or gone") for r in records.values())
     return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
 

@@ -8,9 +8,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.backup import ConstraintWaivers
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.constraints import Constraint, matches, parse_all
 from shoal.model.errors import InvalidArgument
 from shoal.model.ids import NodeID, TaskID
@@ -32,13 +33,8 @@ def may_stay(view: View, task: Task, spec: ServiceSpec, node: Node) -> bool:
 def grant(view: View) -> Iterator[Change]:
     """Waive the constraints that would stop tasks after a restore."""
     for node in view.nodes():
-        needed, stored = _needed(view, node), view.keyed(ConstraintWaivers, node.id)
-        if stored is not None:
-            yield Update(replace(stored, by_task=needed))
-        elif needed:
-            yield Create(
-                ConstraintWaivers(id=ConstraintWaivers.id_for(node.id), by_task=needed)
-            )
+        if (needed := _needed(view, node)) or view.keyed(ConstraintWaivers, node.id):
+            yield from edit(view, ConstraintWaivers, node.id, None, by_task=needed)
 
 
 def withdraw(view: View, identity: NodeID) -> Iterator[Change]:

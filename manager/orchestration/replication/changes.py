@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from manager.orchestration.replication.nodes import copy_on, has_complete_copy, is_gone, is_up
 from manager.orchestration.scheduler.replicated_volumes import hostname_of
+from manager.store.keyed_changes import put
 from manager.view import View, incarnation_of, is_confirmed
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import (
     Discard,
@@ -43,9 +44,7 @@ def creation(view: View, record: VolumeRecord, now: datetime, incarnation: int) 
         incarnation=incarnation,
         stale_since=None if record.is_redundant else now,
     )
-    volume = replace(volume, hostnames=_hostnames(view, volume, record.copies))
-    before = view.keyed(ReplicatedVolume, record.name)
-    return Create(volume) if before is None else Update(replace(volume, guard=before.guard))
+    return put(view, replace(volume, hostnames=_hostnames(view, volume, record.copies)))
 
 
 def change(
@@ -133,12 +132,8 @@ def _claims(view: View, name: str) -> list[VolumeClaim]:
 
 
 def _discarding(view: View, node: NodeID, discard: Discard, now: datetime) -> Change:
-    key = f"{node}/{discard.uid}"
-    copy = DiscardedCopy(
-        id=DiscardedCopy.id_for(key), created_at=now, node_id=node, discard=discard
-    )
-    before = view.keyed(DiscardedCopy, key)
-    return Create(copy) if before is None else Update(replace(copy, guard=before.guard))
+    key = DiscardedCopy.id_for(f"{node}/{discard.uid}")
+    return put(view, DiscardedCopy(id=key, created_at=now, node_id=node, discard=discard))
 
 
 def _hostnames(view: View, volume: ReplicatedVolume, nodes: Iterable[NodeID]) -> dict[str, str]:

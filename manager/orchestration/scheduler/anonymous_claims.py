@@ -12,10 +12,11 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_claims import awaited_volumes, is_abandoned
+from manager.store.keyed_changes import insert
 from manager.view import View, adopted_volumes
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change, Delete, Update
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service
 from shoal.model.shoal_labels import unpinned_paths
@@ -88,7 +89,7 @@ def claim_changes(
         if (claim := claims.get(name)) is None:
             is_written = report is not None and name in report.names
             if pins and is_written and not is_abandoned(view, spec, node, hostname):
-                yield Create(new_claim(service, name, node, hostname, now))
+                yield insert(new_claim(service, name, node, hostname, now))
         elif is_unpinned(spec, path) or (name in in_use and not pins):
             yield Delete(claim)
         elif name in in_use and claim.node_id != node:

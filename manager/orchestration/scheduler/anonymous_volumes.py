@@ -8,16 +8,15 @@ Swarm. Only a task's node knows its volumes, so the record is updated from agent
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 
-from msgspec.structs import replace
-
 from manager.orchestration.scheduler.anonymous_claims import claim_changes
 from manager.orchestration.scheduler.outdated_copies import recording
 from manager.orchestration.scheduler.volume_claims import awaited_volumes
 from manager.orchestration.scheduler.volume_nodes import details_of, node_of_copy
+from manager.store.keyed_changes import delete, edit
 from manager.view import View, has_one_pinned_replica
 from manager.volume_writers import has_started
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
-from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
@@ -62,17 +61,23 @@ def replacing(
 ) -> Iterator[Change]:
     """Yield changes that record new anonymous volumes and mark the old as outdated."""
     record, hostname = view.keyed(AnonymousVolumes, service.id), node.name
+    if record is not None and (record.node_id, record.names) == (node.id, names):
+        return
+    yield from (
+        edit(
+            view,
+            AnonymousVolumes,
+            service.id,
+            None,
+            node_id=node.id,
+            hostname=hostname,
+            names=names,
+        )
+        if names
+        else delete(view, AnonymousVolumes, service.id)
+    )
     if record is None:
-        identity = AnonymousVolumes.id_for(service.id)
-        if names:
-            yield Create(
-                AnonymousVolumes(id=identity, node_id=node.id, hostname=hostname, names=names)
-            )
         return
-    if (record.node_id, record.names) == (node.id, names):
-        return
-    changed = replace(record, node_id=node.id, hostname=hostname, names=names)
-    yield Update(changed) if names else Delete(record)
     awaited = awaited_volumes(view, service, record)
     yield from (Delete(claim) for name, claim in awaited.items() if name not in names.values())
     before = node_of_copy(view, record.node_id, record.hostname)  # its host may have rejoined

@@ -9,9 +9,10 @@ from datetime import datetime
 from urllib.parse import quote
 
 from manager.orchestration.scheduler.volume_nodes import details_of
+from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.model.access.privileges import is_host_volume
-from shoal.model.changes import Change, Create, Decision, Delete, Group
+from shoal.model.changes import Change, Decision, Delete, Group
 from shoal.model.ids import IdSource
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 from shoal.model.volumes.locations import HostMountVolume
@@ -34,7 +35,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     changes: list[Change] = [Delete(stored[name]) for name in sorted(stored.keys() - mounted)]
     for name in sorted(mounted - stored.keys()):
         identity = HostMountVolume.id_for(quote(name, safe=""))
-        changes.append(Create(HostMountVolume(id=identity, created_at=now, volume=name)))
+        changes.append(insert(HostMountVolume(id=identity, created_at=now, volume=name)))
     return Decision(groups=tuple(Group((change,), "track a host mount") for change in changes))
 
 

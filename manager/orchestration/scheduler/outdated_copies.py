@@ -10,8 +10,9 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.volume_nodes import node_of_copy
+from manager.store.keyed_changes import put
 from manager.view import View
-from shoal.model.changes import Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import Change, Decision, Delete, Group, Update
 from shoal.model.defaults import is_global
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.replication.records import ReplicatedVolume
@@ -61,10 +62,8 @@ def recording(view: View, copies: Iterable[OutdatedCopy]) -> Iterator[Change]:
     by_id = {copy.id: copy for copy in sorted(copies, key=lambda copy: -copy.slot)}
     for copy in by_id.values():
         before = view.keyed(OutdatedCopy, copy_name(copy.node_id, copy.volume))
-        if before is None:
-            yield Create(copy)
-        elif copy.moved_to and not before.moved_to:
-            yield Update(replace(copy, guard=before.guard))
+        if before is None or (copy.moved_to and not before.moved_to):
+            yield put(view, copy)
 
 
 def records_of(view: View, node: NodeID, volumes: Iterable[str]) -> list[OutdatedCopy]:

@@ -27,8 +27,9 @@ from manager.orchestration.scheduler.move_targets import has_failed, only_on
 from manager.orchestration.scheduler.schedule import try_placement
 from manager.orchestration.scheduler.spread import label_readers
 from manager.serving import gets_requests, is_down
+from manager.store.keyed_changes import put
 from manager.view import View, is_shutting_down
-from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.rebalancing import Move, TaskMoves
@@ -76,8 +77,7 @@ class _ServiceMoves:
         if not (record.origins or record.move or record.failed):
             changes += [Delete(self._stored)] if self._stored else []
         elif record != self._stored:
-            record = replace(record, updated_at=self._now)
-            changes.append(Update(record) if self._stored else Create(record))
+            changes.append(put(self._view, replace(record, updated_at=self._now)))
         reason = record.move.reason if record.move else "record the moves of tasks"
         return Decision(
             groups=(Group(tuple(changes), reason),) if changes else (),

@@ -24,10 +24,11 @@ from manager.sidecars import (
     slots_of,
     tasks_to_join,
 )
+from manager.store.keyed_changes import insert
 from manager.view import View
 from shoal.model.access import privileges
 from shoal.model.access.records import DeployerSidecar
-from shoal.model.changes import Change, Create, Group, Update
+from shoal.model.changes import Change, Group, Update
 from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Service, Task
@@ -130,7 +131,7 @@ class SidecarPlacement:
         }
         identity = NamespaceOwners.id_for(task.id)
         record = NamespaceOwners(id=identity, created_at=now, by_service=owners)
-        return [Create(record)] if owners else []
+        return [insert(record)] if owners else []
 
     def move_owners(self, task: Task, now: datetime) -> Iterator[Group]:
         """Mark an unplaceable sidecar's owners to move, if another node suits them all."""

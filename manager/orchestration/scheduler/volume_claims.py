@@ -13,11 +13,12 @@ from functools import cache
 from msgspec.structs import replace
 
 from manager.orchestration.scheduler.outdated_copies import left_behind, recording
+from manager.store.keyed_changes import put
 from manager.view import View
 from manager.volume_writers import has_started
 from shoal.model import shoal_labels
 from shoal.model.apps.lifecycle import is_temporary
-from shoal.model.changes import NOTHING, Change, Create, Decision, Delete, Group, Update
+from shoal.model.changes import NOTHING, Change, Decision, Delete, Group
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.ids import IdSource, NodeID, ServiceID
 from shoal.model.objects import Node, Service
@@ -48,15 +49,13 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     for claim in _newest((*stored.values(), *_claims_of_tasks(view, service, now))):
         before = stored.get(claim.id)
         if (volume := view.keyed(ReplicatedVolume, claim.volume)) is not None:
-            changes += _at_primary(volume, claim, before)
+            changes += [] if claim is before else [put(view, _at_primary(volume, claim))]
         elif is_abandoned(view, service.spec, claim.node_id, claim.hostname):
             changes += [Delete(before)] if before is not None else []
             copies += left_behind(before, "", now) if before is not None else []
-        elif before is None:
-            changes.append(Create(claim))
         elif claim is not before:
-            changes.append(Update(replace(claim, guard=before.guard)))
-            if claim.node_id != before.node_id:
+            changes.append(put(view, claim))
+            if before is not None and claim.node_id != before.node_id:
                 copies += left_behind(before, claim.hostname, now)
     reason = "record a volume's host"
     if copies:  # one group, or a leader change could lose the copy's record
@@ -72,14 +71,9 @@ def _newest(claims: Iterable[VolumeClaim]) -> Iterable[VolumeClaim]:
     return newest.values()
 
 
-def _at_primary(
-    volume: ReplicatedVolume, claim: VolumeClaim, before: VolumeClaim | None
-) -> list[Change]:
-    if claim is before:
-        return []
+def _at_primary(volume: ReplicatedVolume, claim: VolumeClaim) -> VolumeClaim:
     node = volume.record.primary
-    claim = replace(claim, node_id=node, hostname=volume.hostnames.get(node, node))
-    return [Create(claim) if before is None else Update(replace(claim, guard=before.guard))]
+    return replace(claim, node_id=node, hostname=volume.hostnames.get(node, node))
 
 
 def delete_unused(view: View, key: str, now: datetime, ids: IdSource) -> Decision:

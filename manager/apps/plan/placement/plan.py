@@ -23,13 +23,14 @@ from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
 from manager.apps.specs.mount_summary import PathLine, merged_lines
+from manager.store.keyed_changes import put
 from manager.store.tables import Tables
 from manager.view import View
 from shoal.model.api.host_paths import PathSurvey
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.port_addresses import AddressSurvey
 from shoal.model.apps.versions import short_name
-from shoal.model.changes import Change, Create, Update
+from shoal.model.changes import Change
 from shoal.model.defaults import is_global, is_periodic
 from shoal.model.errors import InvalidArgument
 from shoal.model.host_paths import api_sockets, concurrent_tasks, host_paths
@@ -222,5 +223,4 @@ def _changes(
     record = replace(stored or empty, paths=paths, groups=groups, is_removed=False)
     if record == stored:
         return ()
-    record = replace(record, planned_at=now, updated_at=now)
-    return (Update(record) if stored is not None else Create(record),)
+    return (put(view, replace(record, planned_at=now, updated_at=now)),)

@@ -15,6 +15,7 @@ from manager.control.credentials import registry_auth_of, seal_registry_auth
 from manager.control.operations import Operations
 from manager.control.services import new_service
 from manager.orchestration.orchestrator.canary_ends import in_phase
+from manager.store.keyed_changes import put
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.api.apps import ServiceFailure
@@ -116,11 +117,9 @@ class CanaryGate:
             settings=replace(settings, share=options.share or settings.share),
             preview_key=ids.new() if options.holds else "",
         )
-        if (earlier := view.keyed(Canary, service.id)) is None:
-            return Create(canary), Create(candidate)
-        left = view.service(earlier.candidate)
-        canary = replace(canary, version=earlier.version, guard=earlier.guard)
-        return Update(canary), Create(candidate), *((Delete(left),) if left else ())
+        earlier = view.keyed(Canary, service.id)
+        left = view.service(earlier.candidate) if earlier else None
+        return put(view, canary), Create(candidate), *((Delete(left),) if left else ())
 
     def _with_login(self, step: ServiceStep, service: Service) -> Service:
         """Return the service with the registry credentials that the update will store."""
