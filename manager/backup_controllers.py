@@ -35,13 +35,9 @@ def _node_images(m: ManagerParts) -> "ImageTransfer":
 
 def cluster_backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.saving import ImageBackups
-    from manager.backup.images.verification import ImageVerifier
 
     images = ImageBackups(m.memory, c.commit, _storages(m), _node_images(m), m.clock)
-    verify = ImageVerifier(m.memory, c.commit, _storages(m), m.clock).verify
-    return ScheduledBackups(
-        m.memory, c.commit, m.env.save_backup, m.clock, images, verify
-    ).reconcile
+    return ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock, images).reconcile
 
 
 def image_restore(m: ManagerParts, c: Context) -> Reconcile:
@@ -94,11 +90,7 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
         cluster_backups,
         woken_by=(BackupSchedule, Cluster),
         needed_if=_has_backup_schedule,
-        imports=(
-            "manager.backup.images.saving",
-            "manager.backup.images.verification",
-            "manager.images.transfer",
-        ),
+        imports=("manager.backup.images.saving", "manager.images.transfer"),
         can_wait=True,
     ),
     Controller(

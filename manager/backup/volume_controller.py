@@ -9,6 +9,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from manager.backup.due import LONGEST_SLEEP
 from manager.backup.restore_tests import RestoreTests
 from manager.backup.take_over import paused_place
 from manager.backup.volume_restore.restore_job import RestoreJob
@@ -17,7 +18,13 @@ from manager.backup.volumes.coverage import AppVolume, all_volumes
 from manager.backup.volumes.job_tools import JobTools
 from manager.backup.volumes.joint_start import JointStart
 from manager.backup.volumes.order import peers, waits_for_database
-from manager.backup.volumes.status import Schedule, due_at, is_requested, record_of, schedule_of
+from manager.backup.volumes.status import (
+    Schedule,
+    is_requested,
+    next_backup_at,
+    record_of,
+    schedule_of,
+)
 from manager.controller_runner import Jobs
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.orchestration.scheduler.volume_claims import report_of
@@ -37,8 +44,6 @@ START_WAIT = timedelta(minutes=5)
 """How long a due backup waits for other members, and for a starting task, whose database cannot
 be dumped yet."""
 RESTORE_SHOWN_FOR = timedelta(days=1)
-_LONGEST_SLEEP = 60.0
-"""Maximum sleep, since the wall clock may change meanwhile."""
 _START_POLL_SECONDS = 2.0
 _TEST = "restore test"
 """The key of its job, so that only one runs."""
@@ -87,8 +92,8 @@ class VolumeBackups:
             await self._write(changes)
             return 0.0
         if schedule is None:
-            return _LONGEST_SLEEP if view.all_keyed(AppRestore) else None
-        seconds = min(self._start_due(schedule, able, now), default=_LONGEST_SLEEP)
+            return LONGEST_SLEEP if view.all_keyed(AppRestore) else None
+        seconds = min([LONGEST_SLEEP, *self._start_due(schedule, able, now)])
         self._start_test(tests)
         return seconds
 
@@ -160,10 +165,11 @@ class VolumeBackups:
         self, schedule: Schedule, volumes: Sequence[AppVolume], now: datetime
     ) -> Iterator[float]:
         """Start the longest due backups; yield the seconds after which to look again."""
-        yield _LONGEST_SLEEP
         view = self._view
         records = {volume: record_of(view, volume.key, now) for volume in volumes}
-        times = {v: due_at(view, schedule, record, now) for v, record in records.items()}
+        times = {
+            v: next_backup_at(view, schedule, record, now) for v, record in records.items()
+        }
         for volume in sorted(volumes, key=times.__getitem__):
             if times[volume] > now and records[volume].started_at is None:
                 yield (times[volume] - now).total_seconds()

@@ -1,6 +1,11 @@
 """The cluster's backup files that a command asked for."""
 
+from datetime import timedelta
+
 from shoal.model.objects import KeyedObject
+
+KEPT_FOR = timedelta(days=7)
+"""How long a backup that a command asked for stays, also that of a volume."""
 
 
 class RequestedBackups(KeyedObject, frozen=True, kw_only=True, gc=False):

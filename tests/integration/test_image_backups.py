@@ -24,7 +24,6 @@ from manager.backup.cluster.status import backup_status
 from manager.backup.images.restore import ImageRestore
 from manager.backup.images.saving import ImageBackups
 from manager.backup.images.status import verification_of
-from manager.backup.images.verification import ImageVerifier
 from manager.backup.settings.schedule import run_now, set_schedule
 from manager.backup.storage.places import open_guarded
 from manager.backup.storage.repositories import open_repositories
@@ -134,7 +133,6 @@ class Cluster:
             lambda schedule, _: files.save(schedule, self.restored_at),
             self.clock,
             ImageBackups(*self.parts),
-            ImageVerifier(self.memory, commit, self.storages, self.clock).verify,
         )
 
     def open(self, source, mark="", cluster=CLUSTER):

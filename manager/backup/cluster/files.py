@@ -51,7 +51,7 @@ class BackupFiles:
         """Write a backup, then delete this cluster's oldest ones; return its location.
 
         Files from before a restore or take-over are kept: the operator may want another one.
-        So are the `wanted` ones.
+        So are the `wanted` ones. Files from the future are kept and displace no others.
         """
         opened = Sealer(self._data_key).open(schedule.sealed, schedule.id)
         credentials = msgspec.json.decode(opened, type=Credentials)
@@ -59,8 +59,8 @@ class BackupFiles:
         name = self._name(self._clock.now())
         async with self._open(destination, credentials, self._clock) as storage:
             await storage.write(name, self.content(credentials.passphrase))
-            others = set(map(self._name, await self._times(storage))) - {name}
-            for old in sorted(others, reverse=True)[schedule.spec.keep - 1 :]:
+            earlier = [n for n in map(self._name, await self._times(storage)) if n < name]
+            for old in sorted(earlier, reverse=True)[schedule.spec.keep - 1 :]:
                 is_own = restored_at is None or old >= self._name(restored_at)
                 if is_own and old not in wanted:
                     await _delete_if_allowed(storage, old)

@@ -1,6 +1,6 @@
 """Keeps the files that `shoal backup now` asked for, whatever the schedule's `keep`. Pure."""
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from msgspec.structs import replace
 
@@ -9,9 +9,8 @@ from manager.view import View
 from shoal.common.backup.file_names import parse_name
 from shoal.model.backup import SCHEDULED
 from shoal.model.changes import Change, Delete, Update
-from shoal.model.requested_backups import RequestedBackups
+from shoal.model.requested_backups import KEPT_FOR, RequestedBackups
 
-KEPT_FOR = timedelta(days=7)
 _MOST = 10_000
 """One a minute; the record must fit into the store."""
 

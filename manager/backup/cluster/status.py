@@ -4,6 +4,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.backup.due import CLUSTER, due_at, next_time
 from manager.backup.images.status import image_status, verification_of
 from manager.backup.take_over import PAUSED, paused_place
 from manager.view import View
@@ -15,12 +16,21 @@ GRACE = timedelta(minutes=5)
 """Grace period before a due backup is reported as overdue."""
 
 
-def due_at(view: View, schedule: BackupSchedule) -> datetime:
-    """Return when the next backup is due: immediately after a CA rotation."""
+def _owed_at(view: View, schedule: BackupSchedule) -> datetime:
+    """Return when the next backup is owed: immediately after a CA rotation."""
     cluster, last = view.cluster(), view.keyed(LastBackup, SCHEDULED)
     if cluster is not None and last is not None and last.root_ca != cluster.root_ca:
         return min(schedule.due_at, cluster.updated_at)
     return schedule.due_at
+
+
+def next_attempt_at(view: View, schedule: BackupSchedule, now: datetime) -> datetime:
+    """A request is stored as a time before the regular one. After a failure it has to wait."""
+    owed, cron, last = _owed_at(view, schedule), schedule.spec.cron, schedule.updated_at
+    requests = [owed] if owed < next_time(cron, last) and not schedule.error else []
+    return due_at(
+        CLUSTER, last, now, cron=cron, failures=bool(schedule.error), requests=requests
+    )
 
 
 def overdue(view: View, now: datetime) -> str:
@@ -29,7 +39,7 @@ def overdue(view: View, now: datetime) -> str:
         return ""
     cluster, last = view.cluster(), _newest(view)
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is not None:
-        due = due_at(view, schedule)
+        due = _owed_at(view, schedule)
         images = (view.keyed(ImageBackup, SCHEDULED), verification_of(view))
         busy_until = [each.busy_until for each in images if each and each.busy_until]
         taken = view.keyed(TakenOver, SCHEDULED)  # nothing was owed during the pause
@@ -54,7 +64,7 @@ def backup_status(view: View, now: datetime) -> BackupStatus:
         return status
     if paused_place(view) is not None:
         return replace(status, schedule=schedule.spec, due_at=schedule.due_at, paused=PAUSED)
-    due = due_at(view, schedule)
+    due = _owed_at(view, schedule)
     return replace(
         status, schedule=schedule.spec, due_at=due, is_due=due <= now, error=schedule.error
     )

@@ -17,7 +17,7 @@ from manager.backup.definitions.definition import AppDefinition, decoded
 from manager.backup.definitions.volume_plan import needed_volumes, plan_volumes, restored_paths
 from manager.backup.images.nodes import NodeImages
 from manager.backup.images.to_node import load_images
-from manager.backup.storage.image_repository import names_in, newest_with
+from manager.backup.storage.image_repository import names_in, sources_of
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volume_restore import restore_plan, restore_requests
 from manager.backup.volume_restore.restore_plan import Restoration
@@ -239,17 +239,15 @@ async def _missing_images(
     """Return the images that no node has, each with the snapshot to load."""
     names = names_in(definition)
     missing = {d: n for d, n in names.items() if not await nodes.is_on_a_node(n)}
-    found: dict[str, Snapshot] = {}
+    sources = sources_of(backups.images, missing)
     for digest, name in missing.items():
-        snapshot = newest_with(backups.images, missing) or newest_with(backups.images, [digest])
-        if snapshot is None:
+        if digest not in sources:
             raise NotFound(
                 f"{backups.repository.location} lacks the image {name.partition('@')[0]}:"
                 " choose another backup with --at, or restore without --deploy and run"
                 " `shoal deploy` in the app's project"
             )
-        found[name] = snapshot
-    return found
+    return {missing[digest]: snapshot for digest, snapshot in sources.items()}
 
 
 async def load_missing_images(

@@ -23,18 +23,17 @@ from manager.backup.definitions.definition import (
 )
 from manager.backup.definitions.status import (
     covered_apps,
-    due_at,
     is_being_restored,
+    next_read_at,
     record_of,
     valid_since,
 )
 from manager.backup.definitions.volume_snapshots import read_saved
+from manager.backup.due import UPKEEP, due_at, seconds_until
 from manager.backup.images.nodes import NodeImages
-from manager.backup.images.saving import LONGEST
-from manager.backup.images.status import images_of, verification_of
+from manager.backup.images.status import LONGEST, MAX_HOURS, images_of, verification_of
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.storage.repositories import Repositories
-from manager.backup.volumes.backup_job import PRUNE_EVERY
 from manager.backup.volumes.job_tools import failure_text
 from manager.backup.volumes.status import Schedule, schedule_of
 from manager.backup.volumes.storages import Storages
@@ -49,8 +48,6 @@ from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 
 _log = structlog.get_logger(__name__)
 
-_LONGEST_SLEEP = 60.0
-"""Maximum sleep, since the wall clock may change meanwhile."""
 _TRUSTED_FOR = timedelta(minutes=10)
 """How long an unchanged definition is not looked up again, as each of its volumes begins."""
 
@@ -79,9 +76,9 @@ class DefinitionBackups:
         if (schedule := schedule_of(view)) is None:
             return None
         apps = [app for app in covered_apps(view) if not is_being_restored(view, app)]
-        times = {app: due_at(view, schedule, app, now) for app in apps}
+        times = {app: next_read_at(view, schedule, app, now) for app in apps}
         if not (due := {app: time for app, time in times.items() if time <= now}):
-            return min([_LONGEST_SLEEP, *((t - now).total_seconds() for t in times.values())])
+            return seconds_until(times.values(), now)
         begun = {app: record_of(view, app) for app in due}
         read = {app: await view.read_in_thread(partial(self._read, app)) for app in due}
         definitions = {app: found for app, found in read.items() if found is not None}
@@ -148,7 +145,7 @@ class DefinitionBackups:
                     del left[app]
         except Exception as error:  # noqa: BLE001 - stored for the user
             if isinstance(error, TimeoutError):
-                error = Unavailable(f"it took over {LONGEST // timedelta(hours=1)} hours")
+                error = Unavailable(f"it took over {MAX_HOURS} hours")
             errors |= dict.fromkeys(left, failure_text(error))
         return errors
 
@@ -191,7 +188,7 @@ class DefinitionBackups:
         now, covered = self._clock.now(), covered_apps(self._view)
         records = [record_of(self._view, app) for app in apps if app in covered]
         due = [
-            r.app for r in records if abs(now - (r.thinned_at or r.created_at)) >= PRUNE_EVERY
+            r.app for r in records if due_at(UPKEEP, r.thinned_at or r.created_at, now) <= now
         ]
         check = verification_of(self._view)
         if not due or (check is not None and (check.error or check.unverified_since)):

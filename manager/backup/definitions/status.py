@@ -1,23 +1,20 @@
 """Computes when the backup of each app's definition is due. Pure."""
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
 from msgspec.structs import replace
 
+from manager.backup.due import DEFINITION, SETTLE, due_at
+from manager.backup.images.status import LONGEST
 from manager.backup.take_over import paused_place
 from manager.backup.volumes.coverage import deployed_apps
-from manager.backup.volumes.status import SETTLE, Schedule, records_of_app, schedule_of
-from manager.orchestration.orchestrator.cron_jobs import next_run
+from manager.backup.volumes.status import Schedule, records_of_app, schedule_of
 from manager.store.keyed_changes import put
 from manager.view import View, is_review_app
 from shoal.model.api.volume_backups import DefinitionStatus
 from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.changes import Change
 from shoal.model.volume_backups import AppRestore
-
-_RETRY = timedelta(minutes=5)
-_LONGEST_WAIT = timedelta(hours=2)
-"""How long the upload of other apps' images can delay the reading of an app."""
 
 
 def covered_apps(view: View) -> list[str]:
@@ -49,25 +46,25 @@ def record_of(view: View, app: str) -> DefinitionBackup:
     return record
 
 
-def due_at(view: View, schedule: Schedule, app: str, now: datetime) -> datetime:
+def next_read_at(view: View, schedule: Schedule, app: str, now: datetime) -> datetime:
     """Return when the app is read next: on schedule, on request, and with a volume's backup."""
     record = record_of(view, app)
     since = record.checked_at or record.created_at
-    if since > now + _RETRY:  # the clock was set back
-        return now
-    times = [next_run(schedule.cluster.spec.cron, since) or since + timedelta(days=365)]
-    if record.checked_at is None:
-        times.append(since + SETTLE)
-    if record.error:
-        times.append(since + _RETRY)
-    if record.requested_at is not None:
-        times.append(min(record.requested_at, now))
+    requests = [record.requested_at] if record.requested_at is not None else []
     if record.round != schedule.volumes.round:
-        times.append(min(schedule.volumes.updated_at, now))
+        requests.append(schedule.volumes.updated_at)
     for volume in records_of_app(view, app):
         begun = (volume.started_at, volume.last.at if volume.last else None)
-        times += (time for time in begun if time is not None and since < time <= now)
-    return min(times)
+        requests += (time for time in begun if time is not None and since < time <= now)
+    return due_at(
+        DEFINITION,
+        since,
+        now,
+        cron=schedule.cluster.spec.cron,
+        is_first=record.checked_at is None,
+        failures=bool(record.error),
+        requests=requests,
+    )
 
 
 def valid_since(record: DefinitionBackup, due: datetime, now: datetime) -> datetime:
@@ -76,7 +73,7 @@ def valid_since(record: DefinitionBackup, due: datetime, now: datetime) -> datet
     It may have been due long ago, as after an upgrade, while volumes were backed up without it.
     Otherwise it gets that time, so that no backup of a volume that belongs to it is older.
     """
-    return max(due, now - (_LONGEST_WAIT if record.checked_at else SETTLE))
+    return max(due, now - (LONGEST if record.checked_at else SETTLE))
 
 
 def requesting(view: View, app: str, now: datetime) -> tuple[Change, ...]:
@@ -96,7 +93,7 @@ def definition_statuses(view: View, now: datetime, app: str = "") -> list[Defini
             saved_at=record.saved_at,
             error=record.error,
             is_busy=not is_being_restored(view, record.app)
-            and due_at(view, schedule, record.app, now) <= now,
+            and next_read_at(view, schedule, record.app, now) <= now,
         )
         for record in records
     ]

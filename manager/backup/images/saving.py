@@ -8,8 +8,11 @@ from datetime import timedelta
 import structlog
 from msgspec.structs import replace
 
+from manager.backup.due import IMAGES, due_at
 from manager.backup.images.nodes import NodeImages
 from manager.backup.images.status import (
+    LONGEST,
+    MAX_HOURS,
     NeededImage,
     by_app,
     image_backup_of,
@@ -17,6 +20,7 @@ from manager.backup.images.status import (
     owners_of,
     without_copy,
 )
+from manager.backup.images.verification import ImageVerifier
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
@@ -31,16 +35,13 @@ from shoal.model.image_backups import ImageBackup
 
 _log = structlog.get_logger(__name__)
 
-LONGEST = timedelta(hours=2)
-"""How long images may delay the cluster's backup."""
-_RETRY = timedelta(minutes=5)
 _LOCK_WAIT = timedelta(minutes=5)
 _PASSES = 3
 """How often a backup starts again because an app was deployed meanwhile."""
 
 
 class ImageBackups:
-    """Implements `manager.backup.cluster.scheduled_backups.Images`."""
+    """Keeps the images that no registry has at the schedule's destination."""
 
     def __init__(
         self,
@@ -55,16 +56,15 @@ class ImageBackups:
         self._storages = storages
         self._nodes = nodes
         self._clock = clock
+        self._verifier = ImageVerifier(memory, commit, storages, clock)
         self._unwritten: ImageBackup | None = None
 
-    def seconds_until_retry(self) -> float | None:
-        record = image_backup_of(self._memory)
-        if not record.error:
-            return None
-        waited = abs(self._clock.now() - record.updated_at)  # the clock may be set back
-        return (_RETRY - waited).total_seconds()
+    def is_retry_due(self) -> bool:
+        record, now = image_backup_of(self._memory), self._clock.now()
+        return bool(record.error) and due_at(IMAGES, record.updated_at, now, failures=1) <= now
 
     async def store(self) -> bool:
+        """Store the missing ones; return whether that has worked. Errors are recorded."""
         result = image_backup_of(self._memory)
         try:
             async with asyncio.timeout(LONGEST.total_seconds()):
@@ -74,8 +74,7 @@ class ImageBackups:
                     if needed == needed_images(self._memory):
                         break
         except TimeoutError:
-            hours = LONGEST // timedelta(hours=1)
-            result = replace(result, error=f"the upload took over {hours} hours")
+            result = replace(result, error=f"the upload took over {MAX_HOURS} hours")
         if result.error:
             _log.warning("images not backed up", reason=result.error)
         result, before = replace(result, busy_until=None), image_backup_of(self._memory)
@@ -86,11 +85,15 @@ class ImageBackups:
         return not result.error
 
     async def write_result(self) -> None:
+        """Write the record of the last `store`, if the cluster's store has refused it."""
         if self._unwritten is not None:
             await self._write(self._unwritten)
             self._unwritten = None
 
-    async def expire(self) -> None:
+    async def clean_up(self) -> None:
+        """Verify the repository, and then delete the images that no kept backup needs."""
+        if not await self._verifier.verify():  # an old image may be the only intact one
+            return
         source = self._storages.scheduled()
         if source is None or self._memory.keyed(ImageBackup, SCHEDULED) is None:
             return

@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from datetime import timedelta
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,6 +21,10 @@ from shoal.model.image_verification import ImageVerification
 from shoal.model.service_images import image_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
+
+MAX_HOURS = 2
+LONGEST = timedelta(hours=MAX_HOURS)
+"""How long a job may use the repository of images, and so delay a backup."""
 
 
 class NeededImage(Struct, frozen=True, kw_only=True):

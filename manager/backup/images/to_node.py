@@ -4,11 +4,10 @@ import asyncio
 from collections.abc import Sequence
 
 from manager.backup.images.nodes import NodeImages
+from manager.backup.images.status import LONGEST
 from manager.backup.storage.image_repository import ImageRepository
 from shoal.common.backup.restic import Snapshot
 from shoal.model.errors import FailedPrecondition
-
-_LOAD_SECONDS = 7200.0
 
 
 async def load_images(
@@ -16,7 +15,10 @@ async def load_images(
 ) -> None:
     """Load a snapshot, and check that a node then has each of these images."""
     try:
-        async with asyncio.timeout(_LOAD_SECONDS), repository.archive(snapshot) as archive:
+        async with (
+            asyncio.timeout(LONGEST.total_seconds()),
+            repository.archive(snapshot) as archive,
+        ):
             await nodes.load(archive)
     except TimeoutError as error:
         raise FailedPrecondition(f"loading {names[0]} took too long") from error

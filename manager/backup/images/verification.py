@@ -2,15 +2,16 @@
 
 import asyncio
 from contextlib import suppress
-from datetime import timedelta
+from functools import partial
 
 import structlog
 from msgspec.structs import replace
 
-from manager.backup.images.status import verification_of
-from manager.backup.storage.repository import VERIFY_EVERY, RepositoryDamaged
+from manager.backup.images.status import LONGEST, verification_of
+from manager.backup.storage.checks import Checks
 from manager.backup.storage_names import storage_name
-from manager.backup.volumes.status import UNVERIFIED
+from manager.backup.volumes.job_tools import MAX_MESSAGE
+from manager.backup.volumes.status import unverified_for
 from manager.backup.volumes.storages import Storages
 from manager.store.commit import Commit
 from manager.store.keyed_changes import put
@@ -23,9 +24,6 @@ from shoal.model.image_verification import ImageVerification
 
 _log = structlog.get_logger(__name__)
 
-_LONGEST = timedelta(hours=2)
-_MAX_MESSAGE = 1000
-
 
 class ImageVerifier:
     """Runs between a backup and its cleanup, because a check locks the repository."""
@@ -36,62 +34,57 @@ class ImageVerifier:
         self._memory = memory
         self._commit = commit
         self._storages = storages
-        self._now = clock.now
+        self._clock = clock
 
     async def verify(self) -> bool:
         """Verify if that is due; return whether the repository is known to be intact."""
         source, record = self._storages.scheduled(), verification_of(self._memory)
-        now = self._now()
+        now = self._clock.now()
         if source is None or not (record or await self._has_repository(source)):
             return True
         record = record or ImageVerification(
             id=ImageVerification.id_for(SCHEDULED), storage=storage_name(source.destination)
         )
-        at = record.verified_at
-        if at is not None and at <= now < at + VERIFY_EVERY and not record.error:
-            return True
-        await self._write(replace(record, busy_until=now + _LONGEST))
-        record = await self._checked(source, record)
-        await self._write(replace(record, busy_until=None))
-        return not (record.error or record.unverified_since)
+        checks = Checks(
+            record.verified_at, record.passes, record.error, record.unverified_since
+        )
+        if checks.is_due(now):
+            await self._write(replace(record, busy_until=now + LONGEST))
+            checks = await checks.after(partial(self._check, source), self._clock)
+            await self._write(self._with(record, checks))
+        return not (checks.damage or checks.unverified_since)
 
     async def _has_repository(self, source: BackupSource) -> bool:
         with suppress(ClusterError):  # storing the images reports it
             async with self._storages.open(source) as repositories:
-                return await repositories.of_apps().exists()
+                return await repositories.images().repository.exists()
         return False
 
-    async def _checked(
-        self, source: BackupSource, record: ImageVerification
-    ) -> ImageVerification:
-        try:
-            async with (
-                asyncio.timeout(_LONGEST.total_seconds()),
-                self._storages.open(source) as repositories,
-                repositories.images().lock,
-            ):
-                if await (repository := repositories.of_apps()).exists():
-                    await repository.verify(record.passes)
-        except RepositoryDamaged as error:  # the next check reads the same part again
-            return replace(record, error=str(error)[:_MAX_MESSAGE])
-        except (ClusterError, TimeoutError) as error:  # this says nothing about the data
-            reason = str(error)[:_MAX_MESSAGE] or "the check took too long"
-            _log.warning("images not verified", reason=reason)
-            since = record.unverified_since or self._now()
-            late = f"no verification could run for {UNVERIFIED.days} days: {reason}"
-            is_late = self._now() - since > UNVERIFIED
-            return replace(
-                record, unverified_since=since, error=late if is_late else record.error
-            )
+    async def _check(self, source: BackupSource, turn: int) -> None:
+        async with (
+            asyncio.timeout(LONGEST.total_seconds()),
+            self._storages.open(source) as repositories,
+            (images := repositories.images()).lock,
+        ):
+            if await images.repository.exists():
+                await images.repository.verify(turn)
+
+    def _with(self, record: ImageVerification, checks: Checks) -> ImageVerification:
+        error, since = checks.damage, checks.unverified_since
+        if checks.obstacle:
+            _log.warning("images not verified", reason=checks.obstacle)
+        if not error and (late := unverified_for(since, self._clock.now())):
+            error = f"{late}: {checks.obstacle}"
         return replace(
             record,
-            verified_at=self._now(),
-            passes=record.passes + 1,
-            error="",
-            unverified_since=None,
+            verified_at=checks.verified_at,
+            passes=checks.passes,
+            error=error[:MAX_MESSAGE],
+            unverified_since=since,
+            busy_until=None,
         )
 
     async def _write(self, record: ImageVerification) -> None:
-        change = put(self._memory, replace(record, updated_at=self._now()))
+        change = put(self._memory, replace(record, updated_at=self._clock.now()))
         with suppress(ClusterError):  # a full store must not repeat the cluster's backup
             await self._commit.write_each("images verified", [change])

@@ -55,6 +55,12 @@ def newest_with(snapshots: Sequence[Snapshot], digests: Collection[str]) -> Snap
     return next((s for s in reversed(snapshots) if digests_in(s).issuperset(digests)), None)
 
 
+def sources_of(snapshots: Sequence[Snapshot], digests: Collection[str]) -> dict[str, Snapshot]:
+    """Return the snapshot to load for each stored image: one for all, if there is one."""
+    whole = newest_with(snapshots, digests)
+    return {d: found for d in digests if (found := whole or newest_with(snapshots, [d]))}
+
+
 def notes_in_use(notes: Iterable[str], backups: Collection[str]) -> set[str]:
     """Return the last note, and those that were valid at the time of a backup."""
     ordered = sorted(notes)
@@ -74,7 +80,7 @@ class ImageRepository:
     def __init__(
         self, repository: Repository, storage: Storage, folder: str, backup_prefix: str
     ) -> None:
-        self._repository = repository
+        self.repository = repository
         self._storage = storage
         self._notes = f"{folder}/needs/"
         self._backup_prefix = backup_prefix
@@ -87,7 +93,7 @@ class ImageRepository:
 
     async def contents(self) -> tuple[list[Snapshot], list[Snapshot]]:
         """Return the definitions, each with the time since which it holds, and the images."""
-        found = await self._repository.snapshots() if await self._repository.exists() else []
+        found = await self.repository.snapshots() if await self.repository.exists() else []
         definitions = (
             replace(s, time=datetime.fromisoformat(s.tags["since"]))
             for s in found
@@ -118,22 +124,22 @@ class ImageRepository:
     async def _add(
         self, name: str, content: AsyncIterable[bytes], tags: Mapping[str, str]
     ) -> None:
-        if not await self._repository.exists():
-            await self._repository.create()
-        await self._repository.add_file(name, content, tags)
+        if not await self.repository.exists():
+            await self.repository.create()
+        await self.repository.add_file(name, content, tags)
 
     async def read_definition(self, snapshot: Snapshot) -> bytes:
-        async with self._repository.read_file(snapshot, _DEFINITION_FILE) as chunks:
+        async with self.repository.read_file(snapshot, _DEFINITION_FILE) as chunks:
             return b"".join([chunk async for chunk in chunks])
 
     async def forget_definitions(self, definitions: Collection[Snapshot]) -> None:
         """Delete definitions, and the images that only they have needed."""
         if definitions:
-            await self._repository.forget(definitions)
+            await self.repository.forget(definitions)
             await self._keep_only(await self._note_times())
 
     def archive(self, snapshot: Snapshot) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
-        return self._repository.read_file(snapshot, _FILE)
+        return self.repository.read_file(snapshot, _FILE)
 
     async def note_needed(self, snapshots: Collection[str], now: datetime) -> None:
         """Record which snapshots the cluster's backups need from now on."""
@@ -165,12 +171,10 @@ class ImageRepository:
         """Delete the images that neither these notes nor any definition needs."""
         needed = {snapshot for note in notes for snapshot in await self._read_note(note)}
         definitions, images = await self.contents()
-        for digests in filter(None, map(digests_in, definitions)):
-            whole = newest_with(images, digests)
-            parts = [whole] if whole else [newest_with(images, [digest]) for digest in digests]
-            needed.update(part.id for part in parts if part is not None)
-        await self._repository.forget(s for s in images if s.id not in needed)
-        await self._repository.prune()
+        for digests in map(digests_in, definitions):
+            needed.update(source.id for source in sources_of(images, digests).values())
+        await self.repository.forget(s for s in images if s.id not in needed)
+        await self.repository.prune()
 
     async def _note_times(self) -> list[str]:
         names = (path.rpartition("/")[2] for path in await self._storage.sizes(self._notes))

@@ -170,10 +170,6 @@ class Repositories:
         prefix = prefix_of(cluster or self._cluster)
         return ImageRepository(self._of_files(files), self._storage, files.folder, prefix)
 
-    def of_apps(self) -> Repository:
-        """Return the repository that has the cluster's images. It may not exist."""
-        return self._of_files(RepositoryFiles(self._storage, self._cluster, APPS))
-
     async def _all(self) -> list[RepositoryFiles]:
         """Return the repositories of volumes, and that of the cluster's apps."""
         found = [RepositoryFiles(self._storage, volume) for volume in await self.volumes()]

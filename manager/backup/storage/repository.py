@@ -5,7 +5,6 @@ import hashlib
 import hmac
 from collections.abc import AsyncIterable, AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager
-from datetime import timedelta
 from pathlib import Path
 
 import msgspec
@@ -46,8 +45,6 @@ from shoal.model.errors import (
 from shoal.model.ids import NodeID
 
 VERIFICATION_PARTS = 7
-VERIFY_EVERY = timedelta(hours=23)
-"""Less than a day, so that each backup of a daily schedule is followed by one."""
 
 
 class WrongPassphrase(FailedPrecondition):

@@ -13,6 +13,7 @@ from itertools import pairwise
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.repositories import Retention
 from shoal.model.backup import MANUAL
+from shoal.model.requested_backups import KEPT_FOR
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE
 
 HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")
@@ -20,7 +21,6 @@ HISTORY_TAGS = ("instance", "kind", "app", "copy", "reason")
 REQUESTED = {"requested": "true"}
 """The tag of a backup that a command asked for, such as `shoal backup now`."""
 _DELIBERATE = {"trigger": MANUAL, "reason": BEFORE_RESTORE, **REQUESTED}
-_DELIBERATE_KEPT_FOR = timedelta(days=7)
 _KEPT_BEFORE_SHRINKING = 3
 _CLOCK_SKEW = timedelta(hours=1)
 
@@ -53,7 +53,7 @@ def expired(
 def _is_still_wanted(snapshot: Snapshot, now: datetime) -> bool:
     """Whether it was recently made by hand or before a restore, so somebody counts on it."""
     is_deliberate = any(snapshot.tags.get(tag) == value for tag, value in _DELIBERATE.items())
-    return is_deliberate and now - snapshot.time <= _DELIBERATE_KEPT_FOR
+    return is_deliberate and now - snapshot.time <= KEPT_FOR
 
 
 def _retained(history: Sequence[Snapshot], retention: Retention) -> Iterator[str]:

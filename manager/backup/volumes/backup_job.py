@@ -7,7 +7,9 @@ from datetime import datetime
 import structlog
 from msgspec.structs import replace
 
-from manager.backup.storage.repository import VERIFY_EVERY, Repository, RepositoryDamaged
+from manager.backup.due import UPKEEP, due_at
+from manager.backup.storage.checks import Checks
+from manager.backup.storage.repository import Repository
 from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.volumes.catalog import (
     MEMBER_IMAGE,
@@ -24,10 +26,10 @@ from manager.backup.volumes.other_files import with_other_files
 from manager.backup.volumes.restore_test_state import failed_test
 from manager.backup.volumes.status import (
     Schedule,
-    due_at,
     followed_backup,
     is_requested,
     last_backup,
+    next_backup_at,
     record_of,
     schedule_of,
 )
@@ -53,7 +55,6 @@ from shoal.model.volume_backups import (
 
 _log = structlog.get_logger(__name__)
 
-PRUNE_EVERY = VERIFY_EVERY
 _MAX_HOURS = 24
 _FAILURES_BEFORE_PRUNING = 1
 
@@ -94,7 +95,8 @@ class BackupJob:
     async def run(self) -> None:
         begun = self._record
         await self._store(started_at=self._now())
-        is_saved = due_at(self._tools.memory, self._schedule, begun, self._now()) > self._now()
+        now = self._now()
+        is_saved = next_backup_at(self._tools.memory, self._schedule, begun, now) > now
         if is_saved:
             self._start.leave(self._volume.key)
         try:
@@ -265,22 +267,18 @@ class BackupJob:
 
     async def _verify(self, repository: Repository) -> None:
         record = self._record
-        # In both directions, because the clock may have been set back.
-        is_recent = record.verified_at and abs(self._now() - record.verified_at) < VERIFY_EVERY
-        if is_recent and not record.damage:
-            return
-        try:
-            await repository.verify(record.verifications)
-        except RepositoryDamaged as error:  # the next turn reads the same part again
-            await self._store(damage=failure_text(error))
-        except ClusterError as error:  # this says nothing about the data
-            since = record.unverified_since or self._now()
-            warning = f"not verified: {failure_text(error)}"
-            await self._store(warning=warning, unverified_since=since)
-        else:
-            turn = record.verifications + 1
+        checks = Checks(
+            record.verified_at, record.verifications, record.damage, record.unverified_since
+        )
+        if checks.is_due(self._now()):
+            checks = await checks.after(repository.verify, self._tools.clock)
+            warning = f"not verified: {checks.obstacle}" if checks.obstacle else record.warning
             await self._store(
-                verified_at=self._now(), verifications=turn, damage="", unverified_since=None
+                verified_at=checks.verified_at,
+                verifications=checks.passes,
+                damage=checks.damage[:MAX_MESSAGE],
+                unverified_since=checks.unverified_since,
+                warning=warning[:MAX_MESSAGE],
             )
 
     async def _thin(self, repository: Repository, *, is_urgent: bool = False) -> None:
@@ -292,7 +290,7 @@ class BackupJob:
         snapshots = await repository.snapshots()
         old = expired(snapshots, self._schedule.volumes.retention, now)
         await repository.forget(with_other_files(old, snapshots, now))
-        if is_urgent or abs(now - (record.pruned_at or record.created_at)) >= PRUNE_EVERY:
+        if is_urgent or due_at(UPKEEP, record.pruned_at or record.created_at, now) <= now:
             await repository.prune()
             await self._store(pruned_at=now)
 

@@ -1,7 +1,8 @@
 """Computes when a volume's restore test is due, and what the tests have found. Pure."""
 
-from datetime import datetime, timedelta
+from datetime import datetime
 
+from manager.backup.due import TEST, due_at
 from manager.backup.volumes.coverage import AppVolume
 from manager.view import View
 from shoal.model.api.volume_backups import RestoreTest, RestoreTestResult, app_command
@@ -10,11 +11,6 @@ from shoal.model.objects import Service
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
 from shoal.model.shoal_labels import RESTORE_TEST, is_on
 from shoal.model.volume_backups import FinishedBackup
-
-DELAY = timedelta(minutes=5)
-"""After a first backup or a new image, so that a test does not compete with a deploy."""
-RETRY = timedelta(hours=6)
-EVERY = timedelta(days=7)
 
 
 def writers_of(view: View, volume: AppVolume) -> list[Service]:
@@ -60,11 +56,9 @@ def next_test_at(
     """
     record = results_of(view, volume, last)
     if record is None or record.ended_at is None or record.images != images_of(view, volume):
-        return noticed_at + DELAY
-    if record.ended_at > now + DELAY:  # the clock was set back
-        return now
+        return due_at(TEST, noticed_at, now, is_first=True)
     may_differ = record.obstacle or (record.failure and record.backup_at != last.at)
-    return record.ended_at + (RETRY if may_differ else EVERY)
+    return due_at(TEST, record.ended_at, now, failures=bool(may_differ))
 
 
 def distrust(view: View, volume: AppVolume, last: FinishedBackup) -> str:

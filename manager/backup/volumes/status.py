@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.backup.due import VOLUME, due_at
 from manager.backup.storage_names import storage_name
 from manager.backup.take_over import PAUSED, paused_place
 from manager.backup.volumes.coverage import (
@@ -14,7 +15,6 @@ from manager.backup.volumes.coverage import (
     volumes_of_app,
 )
 from manager.backup.volumes.restore_test_state import distrust, failed_test, restore_test_status
-from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.orchestration.scheduler.volume_advice import is_lost
 from manager.view import View
 from shoal.model.api.volume_backups import (
@@ -36,13 +36,10 @@ from shoal.model.volume_backups import (
     VolumeSchedule,
 )
 
-SETTLE = timedelta(minutes=5)
-"""The delay before a new or restored volume is backed up, so that its service can start."""
 GRACE = timedelta(hours=1)
 RUNNING_GRACE = timedelta(hours=6)
 """How long a due backup may wait for its turn, and may run, before it is overdue."""
-_FIRST_RETRY, _LONGEST_RETRY = timedelta(minutes=1), timedelta(hours=1)
-UNVERIFIED = timedelta(days=3)
+_UNVERIFIED = timedelta(days=3)
 _RECENT_REQUEST = timedelta(minutes=1)
 
 
@@ -146,29 +143,29 @@ def followed_backup(
     return database if (read_at or record.created_at) < database.updated_at <= now else None
 
 
-def due_at(
+def next_backup_at(
     view: View, schedule: Schedule, record: VolumeBackupRecord, now: datetime
 ) -> datetime:
-    """Return when the volume's next backup is due."""
-    due, database = _own_due_at(schedule, record, now), followed_backup(view, record, now)
-    return due if database is None else min(due, database.updated_at)
+    database = followed_backup(view, record, now)
+    requests = [database.updated_at] if database is not None else []
+    if is_requested(schedule, record):  # its time names the run that the volumes share
+        requests.append(record.order.at if record.order else schedule.volumes.updated_at)
+        return due_at(VOLUME, None, now, requests=requests)
+    return due_at(
+        VOLUME,
+        record.ended_at or record.created_at,
+        now,
+        cron=schedule.cluster.spec.cron,
+        is_first=record.is_restored or (record.last is None and not record.is_paused),
+        failures=max(record.failures, 1) if record.error and not record.is_paused else 0,
+        requests=requests,
+    )
 
 
-def _own_due_at(schedule: Schedule, record: VolumeBackupRecord, now: datetime) -> datetime:
-    if record.order is not None:
-        return min(record.order.at, now)
-    if is_requested(schedule, record):
-        return min(schedule.volumes.updated_at, now)
-    since = record.ended_at or record.created_at
-    if since > now + _FIRST_RETRY:  # the clock was set back
-        return now
-    due = next_run(schedule.cluster.spec.cron, since) or since + timedelta(days=365)
-    if record.error and not record.is_paused:
-        pause = min(_FIRST_RETRY * (1 << min(max(record.failures - 1, 0), 10)), _LONGEST_RETRY)
-        return min(due, since + pause)
-    if record.is_restored or (record.last is None and not record.is_paused):
-        return min(due, since + SETTLE)
-    return due
+def unverified_for(since: datetime | None, now: datetime) -> str:
+    """Return the error of a repository whose checks have long ended without a result, or ""."""
+    is_late = since is not None and now - since > _UNVERIFIED
+    return f"no verification could run for {_UNVERIFIED.days} days" if is_late else ""
 
 
 def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
@@ -193,7 +190,7 @@ def volume_status(view: View, volume: AppVolume, now: datetime) -> VolumeBackup:
         if last is not None and (reason := failed_test(view, volume, last)):
             return replace(status, state=BackupState.DAMAGED, message=reason)
         return replace(status, state=BackupState.PAUSED, message=PAUSED, awaits_take_over=True)
-    due = due_at(view, schedule, record, now)
+    due = next_backup_at(view, schedule, record, now)
     is_busy = due <= now or record.started_at is not None
     if is_busy and is_lost(view.node(volume.node_id)):
         message = f"its node {volume.hostname} is down"
@@ -232,8 +229,8 @@ def _judge(
         return BackupState.WAITING, "its first backup is still to come"
     if record.damage:
         return BackupState.DAMAGED, f"the verification failed: {record.damage}"
-    if record.unverified_since and now - record.unverified_since > UNVERIFIED:
-        return BackupState.DAMAGED, f"no verification could run for {UNVERIFIED.days} days"
+    if late := unverified_for(record.unverified_since, now):
+        return BackupState.DAMAGED, late
     return BackupState.OK, record.warning
 
 

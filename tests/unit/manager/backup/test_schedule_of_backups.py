@@ -188,6 +188,20 @@ async def test_restored_schedule_keeps_backups_from_before_the_restore(tmp_path:
     assert set(await Directory(tmp_path).names("")) == {before, Path(new).name}
 
 
+async def test_file_of_a_clock_that_was_ahead_displaces_no_later_backup(tmp_path: Path) -> None:
+    oldest, last, ahead = (
+        f"shoal-{CLUSTER[:12]}-{year}0101T000000Z.backup" for year in (2019, 2020, 2999)
+    )
+    for name in (oldest, last, ahead):
+        (tmp_path / name).touch()
+    async with running_manager() as manager:
+        wanted, now = request(str(tmp_path), keep=2), manager.clock.now()
+        await manager.write(*set_schedule(manager.memory, wanted, manager.sealer, now).changes)
+        (schedule,) = manager.memory.all_keyed(BackupSchedule)
+        new = await BackupFiles(manager.kv, KEY, CLUSTER, manager.clock).save(schedule, None)
+    assert set(await Directory(tmp_path).names("")) == {last, Path(new).name, ahead}
+
+
 async def test_backup_succeeds_if_an_old_one_cannot_be_deleted(tmp_path: Path) -> None:
     older, locked = (f"shoal-{CLUSTER[:12]}-2020010{day}T000000Z.backup" for day in (1, 2))
     (tmp_path / older).touch()
