@@ -1,13 +1,13 @@
 """FUSE mounts that work, hang or are dead."""
 
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
 from shoal.common.linux.mountinfo import is_mounted
+from tests.polling import eventually
 from tests.tools import tool
 
 
@@ -29,9 +29,10 @@ def rclone_mount(remote: Path, point: Path) -> Iterator[subprocess.Popen]:
     command += ["--allow-non-empty", "--attr-timeout=0"]
     with subprocess.Popen([*command, str(remote), str(point)]) as server:
         try:
-            while not is_mounted(point):
-                assert server.poll() is None, "rclone has not mounted the share"
-                time.sleep(0.02)
+            eventually(
+                lambda: is_mounted(point) or server.poll() is not None, seconds=600, pause=0.02
+            )
+            assert is_mounted(point), "rclone has not mounted the share"
             yield server
         finally:
             server.kill()

@@ -1,11 +1,9 @@
 """Fixtures for the contract tests: a real etcd, and the simulated one."""
 
-import asyncio
 import os
 import random
 import shutil
 import subprocess
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -17,6 +15,7 @@ from manager.store.kv import KV
 from shoal.common.host.etcd_metrics import SOCKET_NAME
 from tests.doubles.simulated_store import SimulatedEtcd
 from tests.loopback import free_port
+from tests.polling import eventually, until
 
 ETCD_FLAGS = (
     "--listen-client-urls=unix://localhost:2379",
@@ -35,7 +34,6 @@ ETCD_FLAGS = (
 
 def wait_until_healthy(directory: Path, seconds: float = 60.0) -> None:
     """Return once the etcd with this working directory accepts writes."""
-    deadline = time.monotonic() + seconds
     command = [
         "etcdctl",
         f"--endpoints={ETCD_FLAGS[1].partition('=')[2]}",
@@ -43,14 +41,14 @@ def wait_until_healthy(directory: Path, seconds: float = 60.0) -> None:
         "health",
     ]
     environment = {**os.environ, "ETCDCTL_API": "3"}
-    while True:
-        asked = subprocess.run(
+    eventually(
+        lambda: subprocess.run(
             command, cwd=directory, env=environment, capture_output=True, check=False
-        )
-        if asked.returncode == 0:
-            return
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"etcd is not healthy: {asked.stderr.decode()}")
+        ),
+        lambda asked: asked.returncode == 0,
+        seconds,
+        pause=0.02,
+    )
 
 
 @contextmanager
@@ -92,9 +90,8 @@ def etcd_directory(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 async def _answering(store: KV, directory: Path) -> None:
     """Wait until a new etcd responds; its socket appears earlier."""
-    async with asyncio.timeout(20):
-        while not (directory / SOCKET_NAME).exists() or not (await store.status()).leader:  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
+    await until((directory / SOCKET_NAME).exists, seconds=20)
+    await until(store.status, lambda status: status.leader, 20)
 
 
 @pytest.fixture(params=["etcd", "simulated"])

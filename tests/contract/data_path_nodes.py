@@ -25,6 +25,7 @@ from shoal.model.errors import FailedPrecondition
 from shoal.model.volumes.snapshot_content import FILES_DIRECTORY
 from tests.doubles.simulated_data_path import SimulatedDataPath
 from tests.doubles.simulated_disks import Lan
+from tests.polling import until
 from tests.volume_watchdog import watchdog
 
 UID = "volume1"
@@ -160,17 +161,13 @@ async def real_nodes(
     a, b = (RealNode(directory / name, cgroup, program) for name in "ab")
     async with contextlib.AsyncExitStack() as stack:
         stack.enter_context(watchdog(directory, seconds))
-        stack.push_async_callback(eventually, lambda: cgroups.remove(cgroups.detect(), cgroup))
+        stack.push_async_callback(
+            until, lambda: cgroups.remove(cgroups.detect(), cgroup), seconds=60
+        )
         for node in (b, a):
             stack.push_async_callback(node.remove)
         yield a, b
     assert [*a.run.glob("*"), *b.run.glob("*"), *a.images.glob("vol*")] == []
-
-
-async def eventually(condition) -> None:
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
 
 
 async def compare(primary: Node, other: Node) -> list[int]:

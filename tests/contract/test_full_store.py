@@ -13,6 +13,7 @@ from shoal.model import errors
 from shoal.model.ids import NodeID
 from tests.contract.test_kv import put
 from tests.controllers import run_controller
+from tests.polling import any_result, until
 
 
 async def fill(store: kv.KV, lease: int, size: int = 500_000) -> None:
@@ -54,9 +55,7 @@ async def test_compaction_frees_pages_without_further_writes(
         await put(small_store, b"large/%d" % number, b"x" * 500_000)
     gone = await small_store.txn((), (kv.DeleteRange(kv.Prefix(b"large/")),))
     await small_store.compact(gone.revision)
-    async with asyncio.timeout(20):
-        while (await small_store.usage()).data > 1_000_000:  # noqa: ASYNC110 - nothing tells
-            await asyncio.sleep(0.05)
+    await until(small_store.usage, lambda usage: usage.data <= 1_000_000, 20, pause=0.05)
 
 
 @pytest.mark.release
@@ -94,10 +93,10 @@ async def test_maintenance_makes_a_full_store_writable_again(
 
 async def taken(store: kv.KV) -> None:
     """Return once the store accepts a large value."""
-    while True:
-        try:
-            await put(store, b"large/again", b"x" * 500_000)
-        except kv.NoSpace:
-            await asyncio.sleep(0.05)
-        else:
-            return
+    await until(
+        lambda: put(store, b"large/again", b"x" * 500_000),
+        any_result,
+        seconds=None,
+        pause=0.05,
+        ignoring=kv.NoSpace,
+    )

@@ -7,6 +7,7 @@ import pytest
 from manager.store import kv
 from manager.store.read_barrier import ReadBarrier
 from shoal.model import errors
+from tests.polling import until
 
 
 async def put(store: kv.KV, key: bytes, value: bytes = b"x", lease: int = 0) -> int:
@@ -266,9 +267,7 @@ async def test_compacted_revisions_cannot_be_read_or_watched(store: kv.KV, root:
 
 async def test_usage_reports_data_size_file_size_and_quota(store: kv.KV, root: bytes) -> None:
     await put(store, root + b"large", b"x" * 1_000_000)
-    async with asyncio.timeout(10):
-        while (usage := await store.usage()).data < 1_000_000:  # noqa: ASYNC110 - committed soon
-            await asyncio.sleep(0.05)
+    usage = await until(store.usage, lambda usage: usage.data >= 1_000_000, 10, pause=0.05)
     assert usage.quota == 4 << 30
     assert usage.data <= usage.file < usage.quota
     await store.txn((), (kv.DeleteRange(root + b"large"),))

@@ -1,6 +1,5 @@
 """The runtime tells an OOM kill that a container has outlived from one that has ended it."""
 
-import asyncio
 from datetime import timedelta
 
 import pytest
@@ -8,6 +7,7 @@ import pytest
 from agent.runtime.oci.runtime import OciRuntime
 from shoal.model.container import HostConfig
 from tests.contract.test_runtime import Make, make, parent, program, pytestmark, rootfs, runtime
+from tests.polling import until
 
 __all__ = ["make", "parent", "program", "pytestmark", "rootfs", "runtime"]
 
@@ -21,8 +21,11 @@ async def test_container_that_outlives_an_oom_kill_has_survived_it(
     _, bundle = make("sh", "-c", hog, host=HostConfig(memory=16 << 20))
     await runtime.create(bundle)
     await runtime.start(bundle.id)
-    while len(await runtime.pids(bundle.id)) > 1 or not runtime.oom_kills(bundle.id):  # noqa: ASYNC110 - the kernel gives no event
-        await asyncio.sleep(0.01)
+    await until(
+        lambda: runtime.pids(bundle.id),
+        lambda pids: len(pids) <= 1 and runtime.oom_kills(bundle.id),
+        seconds=None,
+    )
     await runtime.kill(bundle.id, 9)
     ended = await runtime.wait(bundle.id)
     assert (ended.code, ended.oom_killed, ended.survived_oom) == (137, True, True)

@@ -32,6 +32,7 @@ from shoal.model.container import ContainerConfig, HostConfig
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
 from tests.contract.busybox import make_bundle, make_request, make_rootfs
 from tests.contract.oci_programs import program, states
+from tests.polling import until
 
 __all__ = ["program"]
 
@@ -62,10 +63,7 @@ async def runtime(tmp_path: Path, parent: str, program: str) -> AsyncIterator[Oc
         hierarchies = cgroups.detect()
         left = [p for p in hierarchies.directory("pids", parent).glob("*") if p.is_dir()]
         cgroups.kill_all(hierarchies, parent)
-        deadline = asyncio.get_running_loop().time() + 5
-        while not cgroups.remove(hierarchies, parent):
-            assert asyncio.get_running_loop().time() < deadline
-            await asyncio.sleep(0.01)
+        await until(lambda: cgroups.remove(hierarchies, parent), seconds=5)
         assert [path.name for path in left] in ([], ["conmon"])
 
 
@@ -102,7 +100,7 @@ async def collect(attachment: Attachment) -> dict[int, bytes]:
     return {stream: bytes(data) for stream, data in said.items()}
 
 
-async def until(attachment: Attachment, marker: bytes) -> bytes:
+async def read_until(attachment: Attachment, marker: bytes) -> bytes:
     said = b""
     async for _, data in attachment:
         said += data
@@ -197,7 +195,7 @@ async def test_signals_and_pause_require_the_right_state(
     await runtime.start(bundle.id)
     with pytest.raises(Conflict):
         await runtime.start(bundle.id)
-    await until(attachment, b"ready")
+    await read_until(attachment, b"ready")
     await runtime.pause(bundle.id)
     with pytest.raises(Conflict):
         await runtime.pause(bundle.id)
@@ -259,12 +257,12 @@ async def test_stdin_stays_open_for_the_next_attach(runtime: OciRuntime, make: M
     first = await runtime.attach(bundle.id)
     await runtime.start(bundle.id)
     await first.write(b"one\n")
-    await until(first, b"one\n")
+    await read_until(first, b"one\n")
     await first.close_stdin()
     await first.detach()
     second = await runtime.attach(bundle.id)
     await second.write(b"two\n")
-    await until(second, b"two\n")
+    await read_until(second, b"two\n")
     await runtime.kill(bundle.id, signal.SIGKILL)
     assert (await runtime.wait(bundle.id)).code == 137
 
@@ -391,9 +389,7 @@ async def test_probe_returns_exit_code_and_bounded_output_or_times_out(
     assert (await probe(5, "nosuch"))[0] == 127
     before = await runtime.pids(bundle.id)
     assert await probe(0.3, "sh", "-c", "echo slow; exec sleep 60") == (-1, b"slow\n")
-    async with asyncio.timeout(20):
-        while await runtime.pids(bundle.id) != before:  # noqa: ASYNC110 - the kernel gives no event
-            await asyncio.sleep(0.01)
+    await until(lambda: runtime.pids(bundle.id), lambda pids: pids == before, 20)
 
 
 async def test_exceeding_memory_limit_is_reported_as_oom_kill(
@@ -417,7 +413,7 @@ async def test_pids_limit_is_enforced_and_shown_in_stats(
     await runtime.create(bundle)
     attachment = await runtime.attach(bundle.id)
     await runtime.start(bundle.id)
-    assert b"can't fork" in await until(attachment, b"can't fork")
+    assert b"can't fork" in await read_until(attachment, b"can't fork")
     stats = await runtime.stats(bundle.id)
     assert stats.pids_limit == 20
     assert 1 < stats.pids <= 20
@@ -526,9 +522,7 @@ async def test_cancelled_create_leaves_no_container(runtime: OciRuntime, make: M
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):
             await runtime.create(bundle)
-    async with asyncio.timeout(10):
-        while runtime.containers():  # noqa: ASYNC110 - the kernel gives no event
-            await asyncio.sleep(0.01)
+    await until(runtime.containers, lambda left: not left, 10)
 
 
 def exec_spec(

@@ -1,12 +1,12 @@
 """Debian's registry on the loopback interface of a sandbox host."""
 
 import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
 from tests.e2e.cluster import Cluster
+from tests.polling import eventually
 
 LOGIN = ("tester", "secret")
 _USERS = "tester:$2b$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW"
@@ -35,10 +35,11 @@ def registry_on(
     )
     look = [*enter, "curl", "-s", f"http://{address}/v2/"]
     try:
-        for _ in range(200):
-            if subprocess.run(look, capture_output=True, check=False).returncode == 0:
-                break
-            time.sleep(0.05)
+        eventually(
+            lambda: subprocess.run(look, capture_output=True, check=False),
+            lambda done: done.returncode == 0,
+            pause=0.05,
+        )
         yield address
     finally:
         server.kill()

@@ -22,7 +22,7 @@ from shoal.common.outbound.http_client import public_tls_context
 from tests.acme_server import Pebble
 from tests.e2e.cluster import ROOT, Cluster
 from tests.integration.access.oidc_provider import oidc_provider
-from tests.polling import eventually
+from tests.polling import eventually, until
 from tests.tls_authority import TlsAuthority
 from tests.tools import tool
 
@@ -128,8 +128,10 @@ def test_sign_in_link_of_another_manager_works_once_and_opens_streams(site: Site
             await stream.send_json({"token": json.loads(session)["token"], "path": "/nodes"})
             assert (await stream.receive_json())["status"] == 200
             body = b"".join([message.data async for message in stream])
-        while connection.fileno() >= 0:  # noqa: ASYNC110 - aiohttp does not await TLS's shutdown
-            await asyncio.sleep(0.05)
+        # aiohttp does not await TLS's shutdown.
+        await until(
+            connection.fileno, lambda descriptor: descriptor < 0, seconds=None, pause=0.05
+        )
         return json.loads(body)
 
     assert len(asyncio.run(nodes())) == 3

@@ -2,7 +2,7 @@
 
 import asyncio
 import gc
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
@@ -15,6 +15,7 @@ from shoal.common.host import share_watch
 from shoal.common.host.host_problems import HostProblems
 from shoal.model.backup import Credentials, Destination
 from shoal.model.errors import FailedPrecondition
+from tests.polling import until
 from tests.stallable_share import StallableShare, stallable_share
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(120)]
@@ -34,12 +35,6 @@ def opened(path: Path):
 async def chunks(*parts: bytes) -> AsyncIterator[bytes]:
     for part in parts:
         yield part
-
-
-async def until(condition: Callable[[], object]) -> None:
-    async with asyncio.timeout(60):
-        while not condition():  # noqa: ASYNC110 - nothing reports it
-            await asyncio.sleep(0.01)
 
 
 def helpers() -> list[object]:
@@ -71,7 +66,7 @@ async def test_stalled_write_blocks_neither_threads_nor_programs_nor_its_cancell
 
     async def content() -> AsyncIterator[bytes]:
         yield bytes(1 << 20)
-        await until(lambda: list(share.files.iterdir()))
+        await until(lambda: list(share.files.iterdir()), seconds=60)
         share.stall()
         stalled.set()
         yield bytes(1 << 20)
@@ -95,7 +90,7 @@ async def test_stalled_write_blocks_neither_threads_nor_programs_nor_its_cancell
             user.cancel()
     assert list(share.files.iterdir())
     share.resume()
-    await until(lambda: not helpers())
+    await until(lambda: not helpers(), seconds=60)
     assert not list(share.files.iterdir())
 
 
@@ -111,7 +106,7 @@ async def test_call_fails_and_directory_is_silent_until_it_responds(
                 await anext(storage.read("file"))
         assert silent_directories() == [share.path]
     share.resume()
-    await until(lambda: not helpers())
+    await until(lambda: not helpers(), seconds=60)
     assert not silent_directories()
 
 
@@ -130,8 +125,8 @@ async def test_stalled_share_is_a_problem_until_it_responds(
             share_watch.watch_shares(problems, share_watch.FOR_BACKUPS, used)
         )
         share.stall()
-        await until(problems.all)
+        await until(problems.all, seconds=60)
         assert [problem.id for problem in problems.all()] == [f"share/backups{share.path}"]
         share.resume()
-        await until(lambda: not problems.all())
+        await until(lambda: not problems.all(), seconds=60)
         watch.cancel()

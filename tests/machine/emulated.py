@@ -6,7 +6,6 @@ load from other tests causes no timeouts inside it.
 
 import contextlib
 import subprocess
-import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from tests.debian_root import ENDS_WITH_CALLER
 from tests.laptop import SSH_OPTIONS, Laptop
 from tests.loopback import free_port
 from tests.machine.image import CHECKOUT, READY, Image
+from tests.polling import eventually
 from tests.scratch_system import Shell
 
 _MEMORY_MB = 2048
@@ -103,11 +103,15 @@ class Machine(Shell):
         self._await(lambda: self._control.exists() or line.poll() is not None)
 
     def _await(self, condition: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + self.patience
-        while not condition():
-            alive = self._process.poll() is None and time.monotonic() < deadline
-            assert alive, self._console.read_text(errors="replace")[-3000:]
-            time.sleep(0.1)
+        def console() -> str:
+            return self._console.read_text(errors="replace")[-3000:]
+
+        eventually(
+            lambda: condition() or self._process.poll() is not None,
+            seconds=self.patience,
+            details=console,
+        )
+        assert condition(), console()
 
     @override
     def until(self, script: str, seconds: float = 300) -> str:
@@ -138,12 +142,13 @@ class Machine(Shell):
 
     def _await_reboot(self, unless: Callable[[], bool] = lambda: False) -> None:
         """Wait until the machine resets itself, and boot it again."""
-        deadline = time.monotonic() + self.patience
-        while self._process.poll() is None:
-            if unless():
-                return
-            assert time.monotonic() < deadline, "the machine has not reset itself"
-            time.sleep(0.1)
+        eventually(
+            lambda: self._process.poll() is not None or unless(),
+            seconds=self.patience,
+            details=lambda: "the machine has not reset itself",
+        )
+        if self._process.poll() is None:
+            return
         self._hang_up()
         self._process = self._switch_on()
         self.await_boot()

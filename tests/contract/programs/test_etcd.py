@@ -30,6 +30,7 @@ from tests.integration.supervisor.running import (
     gone,
     host,
 )
+from tests.polling import any_result, until
 
 pytestmark = pytest.mark.root
 
@@ -133,11 +134,13 @@ async def lab(directory: Path, hosts: ExitStack) -> AsyncIterator[Lab]:
 
 async def remove(at: Node, member: int, reachable: set[str]) -> None:
     """Retry the removal until etcd has seen its members connected long enough."""
-    while True:
-        try:
-            return await at.group.remove(member, reachable)
-        except Unavailable as error:
-            await asyncio.sleep(error.retry_after or 0.1)
+    await until(
+        lambda: at.group.remove(member, reachable),
+        any_result,
+        seconds=None,
+        pause=1,
+        ignoring=Unavailable,
+    )
 
 
 async def write(node: Node, key: bytes, value: bytes) -> None:
@@ -282,8 +285,7 @@ async def test_write_without_a_quorum_is_known_to_have_failed(
         await one.member.create()
         await two.join(one)
         await two.member.stop(purge_state=False)
-        while (await one.kv.status()).leader:  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+        await until(one.kv.status, lambda status: not status.leader, seconds=None, pause=0.05)
         with pytest.raises(Unavailable, match="no leader") as raised:
             await write(one, b"k", b"1")
         assert not isinstance(raised.value, OutcomeUnknown)

@@ -25,7 +25,7 @@ from shoal.common.clock import SystemClock
 from shoal.common.host.keepalived import find_keepalived
 from shoal.model.ingress.floating_ip import KEEPALIVED_OPTIONS, Candidate, FloatingPlan, Role
 from tests.contract.busybox import make_bundle, make_request
-from tests.integration.network.lab import eventually
+from tests.polling import until
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(60)]
 
@@ -108,7 +108,7 @@ class Node:
     async def reload(self) -> None:
         before = self.log().count("Reloading\n")
         os.kill(self.pid, signal.SIGHUP)
-        await eventually(lambda: self.log().count("Reloading\n") > before)
+        await until(lambda: self.log().count("Reloading\n") > before)
 
 
 class Lan:
@@ -138,10 +138,10 @@ class Lan:
     async def start(self) -> None:
         for node in self.nodes:
             await node.start()
-        await eventually(lambda: all(watches_priority(node.pid) for node in self.nodes))
+        await until(lambda: all(watches_priority(node.pid) for node in self.nodes))
 
     async def held_by(self, holder: Node) -> None:
-        await eventually(lambda: [node for node in self.nodes if node.holds()] == [holder])
+        await until(lambda: [node for node in self.nodes if node.holds()] == [holder])
 
 
 @pytest.fixture
@@ -149,9 +149,7 @@ async def lan(tmp_path) -> AsyncIterator[Lan]:
     name = f"shoaltest-{secrets.token_hex(3)}"
     settings = OciSettings(root=tmp_path / "run", cgroup_parent=f"/{name}")
     async with AsyncExitStack() as stack:
-        stack.push_async_callback(
-            eventually, lambda: cgroups.remove(cgroups.detect(), f"/{name}")
-        )
+        stack.push_async_callback(until, lambda: cgroups.remove(cgroups.detect(), f"/{name}"))
         stack.callback(cgroups.kill_all, cgroups.detect(), f"/{name}")
         runtime = await stack.enter_async_context(OciRuntime(settings, SystemClock()))
         made = Lan(tmp_path, name, runtime, stack)
@@ -168,7 +166,7 @@ async def test_keepalived_starts_and_follows_its_priority(lan: Lan) -> None:
     await lan.start()
     await lan.held_by(first)
     first.tell(Role.HOLDER)
-    await eventually(lambda: first.advertises() == election.HOLDER)
+    await until(lambda: first.advertises() == election.HOLDER)
     first.tell(Role.HOLDER, is_fit=False)
     await lan.held_by(second)
     assert "MASTER" not in waiting.log()
@@ -187,7 +185,7 @@ async def test_agent_knows_whether_a_container_of_0_4_follows_its_priority(lan: 
     node.files.configure(node.text)
     await node.reload()
     node.tell(Role.HOLDER, is_fit=False)
-    await eventually(lambda: node.advertises() == (election.UNFIT_HOLDER if follows else 1))
+    await until(lambda: node.advertises() == (election.UNFIT_HOLDER if follows else 1))
     assert node.log().count("Entering MASTER") == 1
 
 
@@ -197,7 +195,7 @@ async def test_priority_is_exact_after_waiting_and_after_reloads(lan: Lan) -> No
     await lan.start()
     await lan.held_by(node)
     node.tell(Role.WAITING)
-    await eventually(lambda: not node.holds())
+    await until(lambda: not node.holds())
     await node.reload()
     node.files.set_priority(254)
     await lan.held_by(node)
@@ -205,7 +203,7 @@ async def test_priority_is_exact_after_waiting_and_after_reloads(lan: Lan) -> No
         await node.reload()
         assert node.advertises() == 254
     node.tell(Role.HOLDER, is_fit=False)
-    await eventually(lambda: node.advertises() == election.UNFIT_HOLDER)
+    await until(lambda: node.advertises() == election.UNFIT_HOLDER)
 
 
 async def remove_the_address(node: Node) -> None:

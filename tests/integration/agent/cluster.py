@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from typing import Any
@@ -42,16 +42,9 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.states import NodeRole, TaskState
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
+from tests.polling import until
 
 CLOCK = SystemClock()
-DEADLINE = 30.0
-
-
-async def until(condition: Callable[[], bool], seconds: float = DEADLINE) -> None:
-    """Wait until the condition is true."""
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - of several parts, not one event
-            await asyncio.sleep(0.01)
 
 
 class Lab:

@@ -35,7 +35,8 @@ from shoal.model.objects import NodeDescription, NodeReport
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.states import TaskState
 from tests.doubles.fake_controller import Behaviour, FakeController, FakeHost
-from tests.integration.agent.cluster import CLOCK, Lab, until
+from tests.integration.agent.cluster import CLOCK, Lab
+from tests.polling import until
 
 
 class Network:

@@ -21,6 +21,7 @@ from shoal.model.assignment import ManagerAddress
 from shoal.model.ids import NodeID
 from tests.integration.agent.cluster import Lab
 from tests.loopback import free_port
+from tests.polling import until
 
 pytestmark = pytest.mark.timeout(30)
 
@@ -76,24 +77,27 @@ async def ask(port: int, lab: Lab, manager: NodeID) -> int:
         return answer.status
 
 
-async def eventually(port: int, lab: Lab, manager: NodeID) -> int:
-    async with asyncio.timeout(10):
-        while True:
-            try:
-                return await ask(port, lab, manager)
-            except (aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError) as error:
-                if isinstance(error, aiohttp.ClientConnectorCertificateError):
-                    raise
-                await asyncio.sleep(0.01)
+async def first_status(port: int, lab: Lab, manager: NodeID) -> int:
+    async def status() -> int | None:
+        try:
+            return await ask(port, lab, manager)
+        except aiohttp.ClientConnectorCertificateError:
+            raise
+        except (aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError):
+            return None
+
+    return await until(status, seconds=10)
 
 
 async def until_closed(port: int, lab: Lab, manager: NodeID) -> None:
-    async with asyncio.timeout(10):
-        while True:
-            try:
-                assert await ask(port, lab, manager) in (200, 403)
-            except (aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError):
-                return
+    async def is_closed() -> bool:
+        try:
+            assert await ask(port, lab, manager) in (200, 403)
+        except (aiohttp.ClientConnectorError, aiohttp.ServerDisconnectedError):
+            return True
+        return False
+
+    await until(is_closed, seconds=10, pause=0.001)
 
 
 async def test_api_serves_the_certificate_of_the_current_cluster(server: EngineServer) -> None:
@@ -104,11 +108,11 @@ async def test_api_serves_the_certificate_of_the_current_cluster(server: EngineS
     async with asyncio.TaskGroup() as group:
         running = group.create_task(ManagersApi(membership, server).run())
         await membership.move(first, manager)
-        assert await eventually(port, first, manager) == 200
+        assert await first_status(port, first, manager) == 200
         await membership.move(None)
         await until_closed(port, first, manager)
         await membership.move(second, manager)
-        assert await eventually(port, second, manager) == 200
+        assert await first_status(port, second, manager) == 200
         with pytest.raises((aiohttp.ClientConnectorError, ssl.SSLError, aiohttp.ClientOSError)):
             await ask(port, first, manager)
         running.cancel()

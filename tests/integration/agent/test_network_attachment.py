@@ -31,9 +31,10 @@ from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Network, NodeReport
 from shoal.model.spec.network import NetworkSpec
 from tests.doubles.fake_controller import FakeHost
-from tests.integration.agent.cluster import CLOCK, Lab, until
+from tests.integration.agent.cluster import CLOCK, Lab
 from tests.integration.agent.test_cluster_agent import Network as Wires
 from tests.integration.agent.test_cluster_agent import Payloads
+from tests.polling import until
 
 pytestmark = pytest.mark.timeout(60)
 

@@ -15,6 +15,7 @@ from agent.logs.reader import LogReader
 from shoal.common.linux.inotify import Inotify
 from shoal.model.logs.forwarding import Address
 from tests.loopback import free_port
+from tests.polling import until
 
 
 class Log:
@@ -92,9 +93,7 @@ async def test_lines_are_delivered_once_server_is_available(log: Log, server: Se
     async with asyncio.TaskGroup() as group:
         group.create_task(sending.run(ended))
         await asyncio.sleep(0.2)
-        async with asyncio.timeout(20):
-            while sending.connection.failure is None:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+        await until(lambda: sending.connection.failure is not None, seconds=20, pause=0.05)
         async with server.up():
             await server.until("one", "two")
             assert sending.connection.failure is None

@@ -1,6 +1,5 @@
 """A minimal loopback registry that implements the read side of the distribution API."""
 
-import asyncio
 import base64
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -9,6 +8,7 @@ from contextlib import asynccontextmanager
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from tests.polling import until
 from tests.unit.agent.images.crafting import sha
 
 KIND = "application/vnd.oci.image."
@@ -153,8 +153,7 @@ class Registry:
             rest = rest[: len(rest) // 2]
         await answer.write(rest)
         if len(rest) < len(content) - begin and request.transport is not None:
-            while not self.has_arrived():  # noqa: ASYNC110 - files grow without an event
-                await asyncio.sleep(0.002)
+            await until(lambda: self.has_arrived(), seconds=None, pause=0.002)
             request.transport.close()
         return answer
 

@@ -21,6 +21,7 @@ from shoal.model.apps.project_binds import MAX_CONTENT_BYTES, is_uploaded
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied, ResourceExhausted
 from tests.integration.images.signing import REJECT, write_policy
 from tests.integration.images.test_trust import opened
+from tests.polling import until
 from tests.unit.agent.images.crafting import docker_archive, entry, folder, pieces, sha, tar
 
 pytestmark = pytest.mark.root
@@ -96,9 +97,7 @@ async def test_files_are_unpacked_while_they_arrive(store: ImageStore, tmp_path:
     async def body() -> AsyncIterator[bytes]:
         async for piece in pieces(archive[:4_000_000], 10_000):
             yield piece
-        async with asyncio.timeout(60):
-            while not await asyncio.to_thread(lambda: any(tmp_path.rglob("first"))):  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+        await until(lambda: asyncio.to_thread(any, tmp_path.rglob("first")), seconds=60)
         yield archive[4_000_000:]
 
     name = await store_files(ImageMaker(store, SystemClock()), NAME, body())

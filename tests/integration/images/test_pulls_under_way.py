@@ -15,6 +15,7 @@ from shoal.common.clock import SystemClock
 from tests.integration.agent.cluster import Lab
 from tests.integration.images.small_registry import Registry
 from tests.integration.images.test_sharing import peer
+from tests.polling import until
 from tests.unit.agent.images.crafting import entry, oci_image, sha, tar
 
 pytestmark = pytest.mark.root
@@ -71,11 +72,16 @@ async def test_pull_resumes_from_registry_when_peer_stops(line: Line) -> None:
         first = group.create_task(line.pull(0))
         second = group.create_task(line.pull(1))
         unfinished = line.stores[1].puller.under_way
-        while not any(  # noqa: ASYNC110 - files grow without an event
-            file.path.exists() and file.path.stat().st_size > 1 << 20
-            for file in unfinished._files.values()
-        ):
-            await asyncio.sleep(0.01)
+        await until(
+            lambda: [
+                file.path.stat().st_size
+                for file in unfinished._files.values()
+                if file.path.exists()
+            ],
+            lambda sizes: any(size > 1 << 20 for size in sizes),
+            seconds=None,
+            pause=0.01,
+        )
         first.cancel()
         stopped.set()
         async with asyncio.timeout(20):

@@ -2,7 +2,6 @@
 
 import random
 import subprocess
-import time
 import urllib.error
 import urllib.request
 from collections.abc import Iterator
@@ -22,6 +21,7 @@ from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
 from tests.integration.images.moody_gateway import Gateway
 from tests.loopback import free_port
+from tests.polling import eventually
 from tests.unit.agent.images.crafting import docker_archive, entry, pieces, sha, tar
 
 pytestmark = pytest.mark.root
@@ -55,14 +55,14 @@ def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 
 
 def wait_for(url: str) -> None:
-    for _ in range(100):
+    def asks_for_login() -> bool:
         try:
             urllib.request.urlopen(url, timeout=1)
         except urllib.error.HTTPError:
-            return  # it is up and requires authentication
-        except OSError:
-            time.sleep(0.05)
-    raise AssertionError(f"{url} does not answer")
+            return True
+        return False
+
+    eventually(asks_for_login, seconds=105, pause=0.05, ignoring=OSError, details=lambda: url)
 
 
 @pytest.fixture

@@ -18,6 +18,7 @@ from agent.images.store import ImageStore
 from shoal.common.clock import SystemClock
 from shoal.common.linux import libc
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
+from tests.polling import until
 from tests.unit.agent.images.crafting import (
     config_of,
     docker_archive,
@@ -278,11 +279,7 @@ async def failing(store: ImageStore, layer: bytes) -> str:
 
 async def unpacker(parent: int) -> int:
     """Wait for the unpacker child process and return its PID."""
-    async with asyncio.timeout(20):
-        while True:
-            if found := unpackers(parent):
-                return found[0]
-            await asyncio.sleep(0.005)
+    return (await until(lambda: unpackers(parent), seconds=20, pause=0.005))[0]
 
 
 def unpackers(parent: int) -> list[int]:

@@ -1,9 +1,9 @@
 """A real Traefik behind a trusted proxy, which the tests play from an address of its own."""
 
-import asyncio
 import itertools
 import re
 from collections.abc import AsyncIterator, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +23,7 @@ from shoal.model.ingress.settings import SETTINGS
 from tests.integration.ingress import test_dashboard_domain as dashboard
 from tests.integration.ingress.test_traefik import LOGIN, USERS, Traefik, backend, started
 from tests.loopback import free_port
+from tests.polling import until
 from tests.unit.manager.ingress.apps import Apps, labelled
 from tests.unit.manager.ingress.canaries import CanaryApps
 
@@ -52,10 +53,12 @@ async def load(
     routing.http["routers"]["mark-http"] = mark | {"entryPoints": ["http"]}
     routing.http["routers"]["mark-https"] = mark | {"entryPoints": ["https"], "tls": {}}
     await traefik.load_routing(routing, **more)
-    async with asyncio.timeout(90):
-        for scheme in ("http", "https"):
-            while await traefik.status(f"{scheme}://mark{path}.test") != 418:  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
+    for scheme in ("http", "https"):
+        await until(
+            partial(traefik.status, f"{scheme}://mark{path}.test"),
+            lambda status: status == 418,
+            90,
+        )
 
 
 async def send(
@@ -227,9 +230,7 @@ async def test_requests_of_a_proxy_are_logged_and_counted(traefik: Traefik, a: i
     labels = {"routers.web.middlewares": "m", "middlewares.m.ratelimit.average": "100"}
     await load(traefik, behind(Apps(labelled("x_counted", f"a.test:{a}", labels))))
     await get(traefik, "http://a.test/logged", PROXY, "192.0.2.77", **SECURE)
-    async with asyncio.timeout(60):
-        while "/logged" not in (log := (traefik.directory / "log").read_text()):  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
+    log = await until((traefik.directory / "log").read_text, lambda log: "/logged" in log, 60)
     assert "\n192.0.2.77 - " in log
     metrics = await send(traefik.ports["local"], "http://localhost/metrics", "127.0.0.1")
     counted = requests_by_route({}, {1: parse_requests(await metrics.text())})

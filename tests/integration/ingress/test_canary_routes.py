@@ -24,6 +24,7 @@ from shoal.model.spec.service import ServiceSpec
 from shoal.model.traffic import Sides
 from tests.integration.ingress.test_traefik import LOGIN, USERS, Traefik, started
 from tests.loopback import free_port
+from tests.polling import until
 from tests.unit.manager.ingress.apps import labelled
 from tests.unit.manager.ingress.canaries import KEY, NEW, OLD, CanaryApps
 
@@ -96,11 +97,11 @@ class Site:
         mark = {"rule": f"Path(`{path}`)", "service": NO_SERVICE}
         routing.http["routers"]["mark"] = mark | {"entryPoints": ["http"]}
         await self.traefik.load_routing(routing)
-        for _ in range(6000):
-            if await self.traefik.status(f"http://mark.test{path}") == 418:
-                return
-            await asyncio.sleep(0.01)
-        raise AssertionError("Traefik has not loaded its routes for port 80")
+        await until(
+            lambda: self.traefik.status(f"http://mark.test{path}"),
+            lambda status: status == 418,
+            120,
+        )
 
     async def change(self, **fields: Any) -> None:
         self.apps.change(**fields)
@@ -229,11 +230,13 @@ async def test_each_side_is_counted_without_previews_and_probes(site: Site) -> N
     await site.change(share=0)
     await site.send()
     # Traefik counts a request after its response.
-    for _ in range(600):
-        if (counted := sum(parse_requests(await site.metrics()).values()) - before) >= 6:
-            break
-        await asyncio.sleep(0.1)
-    assert counted == 6
+    metrics = await until(
+        site.metrics,
+        lambda text: sum(parse_requests(text).values()) >= before + 6,
+        120,
+        pause=0.1,
+    )
+    assert sum(parse_requests(metrics).values()) - before == 6
     sides = await site.sides()
     counts = (sides.new.reads, sides.new.writes, sides.again.total, sides.old.total)
     assert [(c.requests, c.failed) for c in counts] == [(3, 2), (1, 1), (2, 1), (1, 0)]
@@ -418,10 +421,12 @@ async def test_candidate_that_fails_traefiks_health_check_gets_no_request(site: 
     check = {f"services.web.loadbalancer.healthcheck.{k}": v for k, v in options.items()}
     site.apps.add(routed("shop_web", f"a.test:{site.port}", check), ())
     await site.load()
-    for _ in range(600):
-        if (await site.send("POST", Cookie=cookies)).headers.get("Version") != "new":
-            break
-        await asyncio.sleep(0.1)
+    await until(
+        lambda: site.send("POST", Cookie=cookies),
+        lambda response: response.headers.get("Version") != "new",
+        120,
+        pause=0.1,
+    )
     for method in ("GET", "POST"):
         assert await site.versions(method, Cookie=cookies) == {"old"}
 

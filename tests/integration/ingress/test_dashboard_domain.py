@@ -1,6 +1,5 @@
 """A real Traefik sends the dashboard's domain to the managers only, over verified TLS."""
 
-import asyncio
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
@@ -24,6 +23,7 @@ from tests.builders import make_node
 from tests.integration.ingress.test_traefik import backend, started
 from tests.integration.ingress.tls_backend import tls_backend
 from tests.loopback import free_port
+from tests.polling import until
 from tests.unit.manager.ingress.apps import Apps, labelled
 
 DOMAIN, SEALER, HIGHEST = "shoal.example.com", Sealer(b"k" * 32), "9" * 15
@@ -121,11 +121,13 @@ async def test_requests_skip_a_stopped_manager_and_one_of_another_ca(tmp_path: P
             await traefik.load_routing(routing(Apps(), authority, port, 3))
 
             async def served_by() -> str:
-                async with asyncio.timeout(120):  # a health check may be late under load
-                    while True:
-                        if (response := await traefik.get(f"https://{DOMAIN}")).status == 200:
-                            return (await response.json())["name"]
-                        await asyncio.sleep(0.5)
+                response = await until(
+                    lambda: traefik.get(f"https://{DOMAIN}"),
+                    lambda response: response.status == 200,
+                    seconds=120,  # a health check may be late under load
+                    pause=0.5,
+                )
+                return (await response.json())["name"]
 
             assert await served_by() != "m2"
             await first.aclose()

@@ -15,6 +15,7 @@ from agent.ingress.route_applier import MOUNTED, Proxy, Wanted
 from agent.network.tcp_activity import unanswered_peers
 from shoal.model.spec.service import ServiceSpec
 from tests.integration.ingress.test_traefik import Traefik, backend, routed, started
+from tests.polling import until
 from tests.unit.manager.ingress.apps import Apps, labelled
 
 pytestmark = pytest.mark.root
@@ -81,8 +82,9 @@ async def test_old_task_answers_a_request_whose_first_syn_it_dropped(
     await route(address[1])
     async with asyncio.TaskGroup() as group:
         request = group.create_task(traefik.status("https://x.test"))
-        while address not in unanswered_peers(os.getpid()):  # noqa: ASYNC110 - no event
-            await asyncio.sleep(0.01)
+        await until(
+            lambda: unanswered_peers(os.getpid()), lambda peers: address in peers, seconds=None
+        )
         busy_task.accept()[0].close()
         async with backend("new") as port:
             await route(port)

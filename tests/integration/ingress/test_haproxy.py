@@ -20,6 +20,7 @@ from tests.integration.ingress.test_behind_proxy import (
     send,
 )
 from tests.integration.ingress.test_traefik import backend, started
+from tests.polling import until
 from tests.unit.manager.ingress.apps import Apps, labelled
 
 VISITOR = "127.0.9.7"
@@ -28,14 +29,13 @@ SETTINGS = {"tcp": replace(PROXIES, trusted=(), proxy_protocol=(PROXY,)), "http"
 
 async def await_status(port: int, wanted: int | None) -> None:
     """Wait for a response to a visitor; None stands for a closed connection."""
-    async with asyncio.timeout(90):
-        while True:
-            status = None
-            with suppress(aiohttp.ClientError):
-                status = (await send(port, "https://a.test", VISITOR)).status
-            if status == wanted:
-                return
-            await asyncio.sleep(0.05)
+
+    async def status() -> int | None:
+        with suppress(aiohttp.ClientError):
+            return (await send(port, "https://a.test", VISITOR)).status
+        return None
+
+    await until(status, lambda status: status == wanted, 90, pause=0.05)
 
 
 async def claim_by_proxy_protocol(port: int, source: str) -> bytes:

@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
 from typing import Any
 from unittest.mock import AsyncMock
@@ -19,6 +19,7 @@ from shoal.model.objects import UpdateProgress, UpdateStatus
 from shoal.model.states import UpdateState
 from tests.builders import at, make_task
 from tests.integration.ingress.test_traefik import Traefik, started
+from tests.polling import until
 from tests.unit.manager.ingress.apps import Apps, labelled
 
 LABELS = {
@@ -80,12 +81,6 @@ class Site:
         async with self.session.ws_connect("/chat") as websocket:
             await websocket.send_str("hello")
             return await websocket.receive_str()
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(30):
-        while not condition():  # noqa: ASYNC110 - the holder has no event for its count
-            await asyncio.sleep(0.01)
 
 
 @pytest.fixture(scope="module")

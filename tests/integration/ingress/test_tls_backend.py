@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from tests.integration.ingress.tls_backend import tls_backend
+from tests.polling import until
 from tests.tls_authority import TlsAuthority
 
 
@@ -38,8 +39,7 @@ async def test_connection_of_a_silent_client_is_closed(
     ) as client:
         async with tls_backend(AsyncMock(), serving) as port:
             await asyncio.to_thread(client.connect, ("127.0.0.1", port))
-            while not accepted:  # noqa: ASYNC110
-                await asyncio.sleep(0.005)
+            await until(lambda: accepted, seconds=None, pause=0.005)
             if handshake:
                 await asyncio.to_thread(client.do_handshake)
         assert [connection.fileno() for connection in accepted] == [-1]

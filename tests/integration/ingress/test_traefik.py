@@ -1,6 +1,5 @@
 """Tests from labels to responses: routing table and config file in a real Traefik."""
 
-import asyncio
 import base64
 import hashlib
 import re
@@ -22,6 +21,7 @@ from agent.ingress.traefik_config import HOLD_PORT, configuration_of, flags_with
 from shoal.model.ingress.delivery import LOCAL_PORT, Routing
 from shoal.model.ingress.traefik_options import ANY_NAME, LABELS, REQUIRED, Schema, set_option
 from tests.loopback import free_port
+from tests.polling import until
 from tests.tools import tool
 from tests.unit.manager.ingress.apps import Apps, labelled
 
@@ -49,18 +49,21 @@ class Traefik:
         await self.load_routing(apps.table().routing, stopping=stopping)
 
     async def load_routing(self, routing: Routing, **more: Any) -> None:
-        deadline = asyncio.get_running_loop().time() + 90
         file = configuration_of(routing, (), self_signed(), **more)
         content = file.content.replace(b":%d/" % LOCAL_PORT, b":%d/" % self.ports["local"])
         content = content.replace(b':%d"' % HOLD_PORT, b':%d"' % self.hold_port)
         (self.directory / "next").write_bytes(content)
         (self.directory / "next").replace(self.directory / "watched" / "ingress.yml")
         async with aiohttp.ClientSession(f"http://127.0.0.1:{self.ports['local']}") as session:
-            while not await TraefikClient(session).has_loaded(file.probe):
-                log = (self.directory / "log").read_text()
-                assert not (refusal := FATAL.search(log)), refusal[0][:2000]
-                assert asyncio.get_running_loop().time() < deadline, log[-2000:]
-                await asyncio.sleep(0.01)
+            log = self.directory / "log"
+
+            async def has_loaded() -> bool:
+                if await TraefikClient(session).has_loaded(file.probe):
+                    return True
+                assert not (refusal := FATAL.search(log.read_text())), refusal[0][:2000]
+                return False
+
+            await until(has_loaded, seconds=90, details=lambda: log.read_text()[-2000:])
 
     async def get(self, url: str, **headers: str) -> aiohttp.ClientResponse:
         scheme, _, host, *path = url.split("/")
@@ -354,11 +357,9 @@ async def test_traefik_loads_every_option_with_every_accepted_value(
     assert len(apps.table().routing.http["middlewares"]) > 500
     await traefik.load(apps)
     # With this many domains, HTTPS can keep the last routes well after the probe responds.
-    for _ in range(300):
-        if (status := await traefik.status("https://a.test/")) == 200:
-            break
-        await asyncio.sleep(0.1)
-    assert status == 200
+    await until(
+        lambda: traefik.status("https://a.test/"), lambda status: status == 200, 120, pause=0.1
+    )
 
 
 @pytest.mark.root

@@ -11,6 +11,7 @@ from agent.metrics.backend_requests import BackendRequests, parse_series
 from shoal.model.ingress.delivery import Routing
 from shoal.model.traffic import bucket_of, side_backend
 from tests.integration.ingress.test_traefik import Traefik, started
+from tests.polling import until
 
 SLOW_SECONDS = 0.35
 
@@ -81,16 +82,19 @@ async def count(
 ) -> None:
     """Read until the service has `expected` requests; Traefik counts after it has responded."""
     how = {"has_backends": True, **how}
-    async with (
-        asyncio.timeout(60),
-        aiohttp.ClientSession(f"http://127.0.0.1:{traefik.ports['local']}") as session,
-    ):
-        complete = 0
-        while complete < 2:  # a reading is not atomic
-            async with session.get("/metrics") as response:
-                totals.add({"traefik": parse_series(await response.text(), **how)}, 0)
-            complete += totals.requests(service) >= expected
-            await asyncio.sleep(0.05)
+    readings = []
+
+    async def read() -> list[int]:
+        async with session.get("/metrics") as response:
+            totals.add({"traefik": parse_series(await response.text(), **how)}, 0)
+        readings.append(totals.requests(service))
+        return readings
+
+    async with aiohttp.ClientSession(f"http://127.0.0.1:{traefik.ports['local']}") as session:
+        # Two complete readings, because a reading is not atomic.
+        await until(
+            read, lambda counts: sum(n >= expected for n in counts) >= 2, 60, pause=0.05
+        )
     assert totals.requests(service) == expected
 
 

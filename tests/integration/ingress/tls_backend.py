@@ -9,6 +9,8 @@ from typing import Any
 
 from aiohttp import web
 
+from tests.polling import until
+
 
 class _Listener(socket.socket):
     def __init__(self) -> None:
@@ -25,8 +27,11 @@ class _Listener(socket.socket):
         for connection in self.accepted:
             with suppress(OSError):  # it is closed already
                 connection.shutdown(socket.SHUT_RDWR)
-        while any(connection.fileno() != -1 for connection in self.accepted):  # noqa: ASYNC110
-            await asyncio.sleep(0.005)
+        await until(
+            lambda: all(connection.fileno() == -1 for connection in self.accepted),
+            seconds=None,
+            pause=0.005,
+        )
 
 
 @asynccontextmanager

@@ -4,13 +4,13 @@ import contextlib
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from tests.integration.network.lab import namespace
+from tests.polling import eventually
 
 ROOT = Path(__file__).parents[3]
 UNPACKED = ROOT / ".venv" / "firewalld"
@@ -109,15 +109,17 @@ def _running(
 
 
 def _await_state(made: Firewalld, guard: "subprocess.Popen[bytes]", log: Path) -> None:
-    deadline = time.monotonic() + 30
-    while True:
+    def told() -> str:
+        return log.read_text() if log.exists() else ""
+
+    def answers() -> bool:
         with contextlib.suppress(subprocess.CalledProcessError):
             made("--state")
-            return
-        told = log.read_text() if log.exists() else ""
-        assert guard.poll() is None, f"firewalld has ended: {told}"
-        assert time.monotonic() < deadline, f"firewalld does not answer: {told}"
-        time.sleep(0.1)
+            return True
+        assert guard.poll() is None, f"firewalld has ended: {told()}"
+        return False
+
+    eventually(answers, seconds=30, details=told)
 
 
 def missing() -> str:

@@ -273,12 +273,6 @@ async def reaches(client: Endpoint, address: str, port: int = 80) -> bool:
     return True
 
 
-async def eventually(condition: Callable[[], bool], within: float = 30) -> None:
-    async with asyncio.timeout(within):
-        while not condition():  # noqa: ASYNC110 - the kernel tells nobody
-            await asyncio.sleep(0.02)
-
-
 def flows(host: str) -> str:
     """Return the host's conntrack table."""
     return in_host(host, "cat", "/proc/net/nf_conntrack")

@@ -1,6 +1,5 @@
 """The lab's hosts in a WireGuard mesh. Hosts b and c meet only through host a."""
 
-import asyncio
 import contextlib
 import os
 import subprocess
@@ -18,15 +17,8 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.mesh_file import mesh_device, save_membership
 from shoal.model.api.mesh import HostMesh, MeshMembership, MeshPath
 from shoal.model.mesh import MeshPeer, MeshTopology
-from tests.integration.network.lab import (
-    ADDRESSES,
-    LOCAL,
-    SUBNETS,
-    ask,
-    eventually,
-    in_host,
-    namespace,
-)
+from tests.integration.network.lab import ADDRESSES, LOCAL, SUBNETS, ask, in_host, namespace
+from tests.polling import until
 
 SUBNET = "10.63.0.0/22"
 INNER = {"a": "10.63.0.1", "b": "10.63.0.2", "c": "10.63.1.3"}
@@ -87,7 +79,7 @@ class MeshHost:
         file.unlink(missing_ok=True)
         self._process.stdin.write(f"{file}\n".encode())
         self._process.stdin.flush()
-        await eventually(file.exists, 90)
+        await until(file.exists, seconds=90)
         names = {address: name for name, address in INNER.items()}
         status = msgspec.json.decode(file.read_bytes(), type=HostMesh)
         return {names[path.peer]: path for path in status.paths}
@@ -148,6 +140,4 @@ async def answers(path: Path | str, address: str, port: int, within: float = 0.5
 
 
 async def await_answer(path: Path | str, address: str, port: int) -> None:
-    async with asyncio.timeout(90):
-        while not await answers(path, address, port, 2):  # noqa: ASYNC110 - nothing announces it
-            await asyncio.sleep(0.1)
+    await until(lambda: answers(path, address, port, 2), seconds=90, pause=0.1)

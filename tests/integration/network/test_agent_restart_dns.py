@@ -21,13 +21,13 @@ from shoal.model.ids import NetworkID
 from tests.integration.network.lab import (
     LOCAL,
     ON_GWBRIDGE,
-    eventually,
     gateway_network,
     inside,
     leftovers,
     namespace,
 )
 from tests.integration.network.managers import Managers
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -109,7 +109,7 @@ async def test_dns_follows_network_changes_and_survives_agent_restart(
         await second.network.resume_dns("one", str(netns))  # fails for now and is retried
         assert not has_server(f"/proc/self/fd/{holder}")
         netns.symlink_to(f"/proc/self/fd/{holder}")
-        await eventually(lambda: has_server(str(netns)))
+        await until(lambda: has_server(str(netns)))
         assert await resolve(str(netns), "two") == ["10.50.0.11"]
         await second.network.detach("one")
         assert not has_server(str(netns))

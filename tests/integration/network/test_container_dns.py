@@ -21,7 +21,7 @@ from agent.network.netlink.channel import Channel
 from agent.network.nftables import messages, resolver_rules
 from agent.network.nftables.messages import read_generation
 from shoal.model.errors import AlreadyExists
-from tests.integration.network.lab import eventually, inside
+from tests.integration.network.lab import inside
 from tests.integration.network.lan import (
     address,
     ask,
@@ -35,6 +35,7 @@ from tests.integration.network.lan import (
     talk,
 )
 from tests.integration.supervisor.running import host
+from tests.polling import until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -183,7 +184,7 @@ async def test_deleted_nftables_table_is_restored(keeper: Keeper) -> None:
         old = await talk("client", VIP)
         before = rules("client")
         run("client", "nft", "flush", "ruleset")
-        await eventually(lambda: rules("client") == before)
+        await until(lambda: rules("client") == before)
         assert await ask("client", VIP) == "one"
         await old.close()
         await made.dns.close("client")
@@ -241,7 +242,7 @@ async def test_open_client_socket_resolves_again_after_a_flush(
             client.send(query)
             with pytest.raises(ConnectionRefusedError):
                 await loop.sock_recv(client, 4096)
-            await eventually(lambda: rules("client") == before)
+            await until(lambda: rules("client") == before)
             await made.dns.run_inside("client", lambda: None)  # waits for the repair to end
             client.send(query)
             async with asyncio.timeout(5):
@@ -315,9 +316,9 @@ async def test_unchanged_rules_are_not_polled(
         await asyncio.sleep(2.5)
         assert asked == 2  # once per container, at creation
         run("client", "nft", "add", "table", "inet", "other")
-        await eventually(lambda: asked == 3)
+        await until(lambda: asked == 3)
         run("client", "nft", "delete", "table", "inet", "other")
-        await eventually(lambda: asked == 4)
+        await until(lambda: asked == 4)
         await asyncio.sleep(2.5)
         assert asked == 4
         await made.dns.close("client")
@@ -358,7 +359,7 @@ async def test_dns_port_in_use_is_retried(keeper: Keeper) -> None:
         with inside(path("client"), taken):
             await made.open("client", "n")
         assert VIP in rules("client")
-        await eventually(lambda: bool(keeper.kept))
+        await until(lambda: bool(keeper.kept))
         assert found(await resolve("one")) == [address("one")]
         await made.dns.close("client")
 
@@ -478,7 +479,7 @@ async def test_query_during_an_agent_crash_is_answered_after_restart(
     program = "tests.integration.network.programs.dns_agent"
     with host(tmp_path, program) as supervised:
         left = Path(supervised.config.run) / "left"
-        await eventually(left.exists)
+        await until(left.exists)
         assert left.read_text() == "0"
         assert found(await resolve("web", container="two")) == ["10.97.0.2"]
         for round_ in range(3):
@@ -490,5 +491,5 @@ async def test_query_during_an_agent_crash_is_answered_after_restart(
                 await asyncio.sleep(0)
                 os.kill(first, signal.SIGKILL)
                 assert found(await asked) == ["10.97.0.2"], round_
-            await eventually(left.exists)
+            await until(left.exists)
             assert left.read_text() == "2"

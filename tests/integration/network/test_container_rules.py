@@ -12,7 +12,7 @@ from agent.network.load_balancing import HOLD
 from agent.network.netlink.channel import Channel
 from agent.network.nftables.conntrack import count_flows
 from agent.network.nftables.container_rules import ContainerRules
-from tests.integration.network.lab import eventually, inside
+from tests.integration.network.lab import inside
 from tests.integration.network.lan import (
     address,
     ask,
@@ -28,6 +28,7 @@ from tests.integration.network.lan import (
     serving,
     talk,
 )
+from tests.polling import until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -119,7 +120,7 @@ async def test_held_connection_reaches_the_next_backend(
     assert rules("client") == before
     async with serving("two"), asyncio.TaskGroup() as group:
         answer = group.create_task(ask("client", vip))
-        await eventually(lambda: "SYN-SENT" in run("client", "ss", "-tn").stdout)
+        await until(lambda: "SYN-SENT" in run("client", "ss", "-tn").stdout)
         restarted.update({vip: backends("two", family=family)})
         assert await answer == "two"
     restarted.update({vip: HOLD})
@@ -176,7 +177,7 @@ async def test_unanswered_connection_moves_to_another_backend(
     before = count_flows(inside_client)
     async with serving("one"), asyncio.TaskGroup() as group:
         asking = group.create_task(ask("client", virtual))
-        await eventually(lambda: count_flows(inside_client) > before)
+        await until(lambda: count_flows(inside_client) > before)
         made.update({virtual: backends("one", family=family)})
         assert await asking == "one"
 

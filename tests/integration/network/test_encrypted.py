@@ -6,8 +6,9 @@ import os
 import signal
 import socket
 import subprocess
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from shutil import which
 from typing import Any
@@ -40,6 +41,7 @@ from tests.integration.network.sniffing import (
     userspace_programs,
     userspace_sockets,
 )
+from tests.polling import until
 from tests.tools import UNSUPPORTED
 
 pytestmark = [
@@ -51,6 +53,8 @@ pytestmark = [
 VNI, CLEAR_VNI = 4100, 4097
 PREFIX = f"s{os.getpid() % 10000:04d}"
 """All network namespaces of a machine share the `wireguard-go` sockets."""
+# Handshakes are 5 s apart and cancel out if both sides start at the same time.
+after_handshake = partial(until, seconds=40, pause=0.05)
 
 
 class ShiftedClock:
@@ -148,13 +152,6 @@ async def reaches(client: Endpoint, address: str = "10.50.0.11", within: float =
     return True
 
 
-async def until(condition: Callable[[], Awaitable[bool]], within: float = 40) -> None:
-    # Handshakes are 5 s apart and cancel out if both sides start at the same time.
-    async with asyncio.timeout(within):
-        while not await condition():  # noqa: ASYNC110 - the kernel tells nobody
-            await asyncio.sleep(0.05)
-
-
 async def pair(sealed: Sealed) -> tuple[Endpoint, Endpoint]:
     """Start tasks on the encrypted network on two hosts."""
     one = await sealed.managers.run("one", "a", 10, "secret")
@@ -176,8 +173,8 @@ async def test_tasks_reach_each_other_without_plaintext_on_the_link(sealed: Seal
         serving(third.netns_path, "third"),
         serving(red_far.netns_path, "loudly"),
     ):
-        await until(lambda: reaches(one))
-        await until(lambda: reaches(far, "10.50.0.12"))
+        await after_handshake(lambda: reaches(one))
+        await after_handshake(lambda: reaches(far, "10.50.0.12"))
         with sniffing(inside(fabric(), lambda: packet_socket("fa"))) as seen:
             for address in ("10.50.0.11", "fd50::b"):
                 assert (await ask(one.netns_path, address, 80))[0] == "whisper"
@@ -203,7 +200,7 @@ async def test_unresponsive_peer_is_logged_once(sealed: Sealed) -> None:
             " priority -20; udp dport 51820 drop; }")  # fmt: skip
     try:
         await pair(sealed)
-        await until(lambda: _knows(sealed, "a", "b"))
+        await after_handshake(lambda: _knows(sealed, "a", "b"))
         with capture_logs() as logs:
             await sealed.hosts["a"].repair()
             assert told(logs, "a host does not answer") == []  # too early to warn
@@ -214,7 +211,7 @@ async def test_unresponsive_peer_is_logged_once(sealed: Sealed) -> None:
     finally:
         in_host("b", "nft", "delete table inet deaf")
     with capture_logs() as logs:
-        await until(lambda: _answers(sealed, lambda: told(logs, "a host answers")))
+        await after_handshake(lambda: _answers(sealed, lambda: told(logs, "a host answers")))
 
 
 async def _knows(sealed: Sealed, host: str, other: str) -> bool:
@@ -248,14 +245,15 @@ async def test_unencrypted_packet_is_dropped_on_arrival(sealed: Sealed) -> None:
                 sender.sendto(packet, (ADDRESSES["a"], 4789))
             return await _heard(clear) == b"forged"
 
-        await until(arrives_on_the_clear_network)  # a new bridge port forwards a moment later
+        # A new bridge port forwards a moment later.
+        await after_handshake(arrives_on_the_clear_network)
         assert await _heard(encrypted) == b""
 
 
 async def test_a_container_cannot_send_into_the_tunnel(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
     inner = inner_address(SUBNETS["b"], 0)
     with (
         inside(far.netns_path, _listener) as listener,
@@ -271,7 +269,7 @@ async def test_a_container_cannot_send_into_the_tunnel(sealed: Sealed) -> None:
 async def test_no_plaintext_is_sent_when_the_tunnel_is_missing(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
         for host in SUBNETS:
             await sealed.rest(host)
         inner = inner_address(SUBNETS["b"], 0)
@@ -307,7 +305,7 @@ async def test_damage_is_repaired(sealed: Sealed, damage: str) -> None:
     one, far = await pair(sealed)
     before = sealed.keys("a")
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
         if damage == "kill":
             programs = userspace_programs(f"{PREFIX}a")
             if not programs:
@@ -316,7 +314,7 @@ async def test_damage_is_repaired(sealed: Sealed, damage: str) -> None:
                 os.kill(pid, signal.SIGKILL)
         else:
             in_host("a", *damage.format(device=device("a")).split())
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
     assert sealed.keys("a") == before
 
 
@@ -325,7 +323,7 @@ async def test_connections_outlive_the_agent(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     path = Path(f"/proc/{os.getpid()}/fd") / str(os.open(one.netns_path, os.O_RDONLY))
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
         connection = await connect(one.netns_path, "10.50.0.11", 80)
         keys, sockets = sealed.keys("a"), _tunnel_sockets("a")
         await sealed.close("a")
@@ -343,7 +341,7 @@ async def test_connections_outlive_the_agent(sealed: Sealed) -> None:
 async def test_key_rotation_keeps_connections(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
         connection = await connect(one.netns_path, "10.50.0.11", 80)
         old, sockets = sealed.keys("b"), _tunnel_sockets("a")
         sealed.clocks["b"].ahead = timedelta(seconds=ROTATE_SECONDS + 60)
@@ -354,11 +352,11 @@ async def test_key_rotation_keeps_connections(sealed: Sealed) -> None:
             assert await connection.echo()
             return not {*in_host("a", "wg", "show", device("a"), "peers").split()} & old
 
-        await until(changed)
+        await after_handshake(changed)
         assert not sealed.keys("b") & old
         assert _tunnel_sockets("a") == sockets
         assert await connection.echo()
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
         await connection.close()
 
 
@@ -366,7 +364,7 @@ async def test_key_rotation_keeps_connections(sealed: Sealed) -> None:
 async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
         old = sealed.keys("b")
         with inside(namespace("b"), _port_51821):
             sealed.clocks["b"].ahead = timedelta(seconds=ROTATE_SECONDS + 60)
@@ -381,7 +379,7 @@ async def test_key_rotation_is_postponed_while_the_port_is_in_use(sealed: Sealed
 async def test_tunnel_is_removed_with_the_last_container(sealed: Sealed) -> None:
     one, far = await pair(sealed)
     async with serving(far.netns_path, "far"):
-        await until(lambda: reaches(one))
+        await after_handshake(lambda: reaches(one))
     await sealed.managers.end("one", "a")
     assert sealed.keys("a") == set()
     assert device("a") not in in_host("a", "ip", "link")

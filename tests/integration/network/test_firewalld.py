@@ -20,7 +20,6 @@ from tests.integration.network.lab import (
     Networks,
     ask,
     connected_networks,
-    eventually,
     in_host,
     ingress,
     leftovers,
@@ -29,6 +28,7 @@ from tests.integration.network.lab import (
     serving,
 )
 from tests.integration.network.managers import Managers
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -113,4 +113,4 @@ async def _await_repair(host: HostNetwork, guard: Firewalld) -> None:
     """Reload firewalld and wait for the event-driven repair to trust our bridges."""
     async with running(host):
         await asyncio.to_thread(guard, "--reload")
-        await eventually(lambda: "ta-*" in in_host("a", *_GUARDS), 20)
+        await until(lambda: "ta-*" in in_host("a", *_GUARDS), seconds=20)

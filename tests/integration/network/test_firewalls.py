@@ -17,7 +17,6 @@ from tests.integration.network.lab import (
     Networks,
     ask,
     connected_networks,
-    eventually,
     in_host,
     ingress,
     leftovers,
@@ -27,6 +26,7 @@ from tests.integration.network.lab import (
     set_bridge_filter,
 )
 from tests.integration.network.managers import Managers
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -103,7 +103,7 @@ async def test_rules_come_after_user_rules_and_are_restored(networks: Networks) 
         assert all("--comment shoal_ta" in rule for rule in before[1:3])
     async with running(net):
         in_host("a", "iptables", "-w", "-F", "DOCKER-USER")
-        await eventually(lambda: len(rules("a")) == 2)
+        await until(lambda: len(rules("a")) == 2)
 
 
 async def test_traffic_to_docker_bridges_is_left_to_docker_rules(

@@ -11,13 +11,13 @@ from tests.integration.network.lab import (
     ON_GWBRIDGE,
     OUTSIDE,
     Networks,
-    eventually,
     flows,
     ingress,
     inside,
     namespace,
     publish,
 )
+from tests.polling import until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -37,5 +37,5 @@ async def test_every_host_on_the_way_tracks_the_connection_for_an_hour(
     ):
         await asyncio.get_running_loop().sock_connect(client, (ADDRESSES["a"], 8080))
         client.shutdown(socket.SHUT_WR)
-        await eventually(lambda: bool(seconds_left("a") and seconds_left("b")))
+        await until(lambda: bool(seconds_left("a") and seconds_left("b")))
         assert min(seconds_left("a") + seconds_left("b")) > 3000

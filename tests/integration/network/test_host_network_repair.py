@@ -1,6 +1,5 @@
 """Three hosts, real kernel: the network after a restart, its repair, and no leftovers."""
 
-import asyncio
 import os
 import re
 
@@ -18,7 +17,6 @@ from tests.integration.network.lab import (
     Networks,
     ask,
     connect,
-    eventually,
     gateway_network,
     in_host,
     ingress,
@@ -28,6 +26,7 @@ from tests.integration.network.lab import (
     running,
     serving,
 )
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -151,9 +150,7 @@ async def test_damage_is_repaired(networks: Networks, damage: str) -> None:
 
 
 async def _until_it_works(one: Endpoint, two: Endpoint) -> None:
-    async with asyncio.timeout(30):
-        while not await _works(one, two):  # noqa: ASYNC110 - traffic is the only sign
-            await asyncio.sleep(0.05)
+    await until(lambda: _works(one, two), seconds=30, pause=0.05)
 
 
 async def _works(one: Endpoint, two: Endpoint) -> bool:
@@ -172,7 +169,7 @@ async def test_changed_sysctls_are_restored(networks: Networks) -> None:
     async with running(networks["a"]):
         # the kernel sends an event for this one
         in_host("a", "sysctl", "-qw", "net.ipv4.ip_forward=0")
-        await eventually(lambda: _switch("net.ipv4.ip_forward") == "1")
+        await until(lambda: _switch("net.ipv4.ip_forward") == "1")
     in_host("a", "sysctl", "-qw", "net.ipv4.conf.ta-l.route_localnet=0")
     await networks["a"].repair()
     assert _switch("net.ipv4.conf.ta-l.route_localnet") == "1"
@@ -196,5 +193,5 @@ async def test_hundred_containers_leak_no_links_rules_or_descriptors(
         await net.release_netns(f"c{number}")
         await net.detach(f"c{number}")
         await net.detach(f"c{number}")
-    await eventually(lambda: leftovers("a") == before)
+    await until(lambda: leftovers("a") == before)
     assert len(os.listdir("/proc/self/fd")) == descriptors

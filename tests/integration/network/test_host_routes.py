@@ -4,14 +4,8 @@ import os
 
 import pytest
 
-from tests.integration.network.lab import (
-    ADDRESSES,
-    OUTSIDE,
-    Networks,
-    eventually,
-    in_host,
-    running,
-)
+from tests.integration.network.lab import ADDRESSES, OUTSIDE, Networks, in_host, running
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -30,7 +24,7 @@ async def test_foreign_route_changes_are_reported(networks: Networks) -> None:
         told = []
         host.report_changed = lambda: told.append(set(host.routes) - before)
         in_host("a", "ip", "route", "add", *vpn, "table", "77")
-        await eventually(lambda: told == [{"10.200.0.0/16"}])
+        await until(lambda: told == [{"10.200.0.0/16"}])
         in_host("a", "ip", "route", "del", *vpn, "table", "77")
-        await eventually(lambda: told == [{"10.200.0.0/16"}, set()])
+        await until(lambda: told == [{"10.200.0.0/16"}, set()])
         assert "10.200.0.0/16" not in (await host.host_routes()).others

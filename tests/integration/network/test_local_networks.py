@@ -26,7 +26,6 @@ from tests.integration.network.lab import (
     ON_BRIDGE,
     OUTSIDE,
     ask,
-    eventually,
     in_host,
     leftovers,
     namespace,
@@ -37,6 +36,7 @@ from tests.integration.network.lab import (
     set_bridge_filter,
     within,
 )
+from tests.polling import until
 from tests.tools import UNSUPPORTED
 
 pytestmark = [
@@ -204,7 +204,7 @@ async def test_bridge_can_have_custom_name(host: HostNetwork) -> None:
         assert (await ask(one.netns_path, ADDRESSES[OUTSIDE], 81))[0] == "far"
         async with running(host):
             in_host("a", "ip", "link", "del", "br-of-mine")
-            await eventually(lambda: "br-of-mine" in in_host("a", "ip", "link"))
+            await until(lambda: "br-of-mine" in in_host("a", "ip", "link"))
     await host.detach("one")
     await host.detach("two")
     await host.set_local_networks([made(2)])
@@ -387,7 +387,7 @@ async def test_macvlan_container_announces_its_address(host: HostNetwork) -> Non
     in_host(OUTSIDE, "ip", "neighbour", "replace", *entry, *old)
     await host.set_local_networks([child])
     mac = (await host.attach("one", on(5))).first.mac
-    await eventually(lambda: mac in in_host(OUTSIDE, "ip", "neighbour", "show", *entry))
+    await until(lambda: mac in in_host(OUTSIDE, "ip", "neighbour", "show", *entry))
 
 
 async def test_macvlan_without_parent_has_no_external_access(host: HostNetwork) -> None:
@@ -417,13 +417,13 @@ async def test_fifty_removed_networks_leave_no_links_routes_or_rules(host: HostN
         return tuple(carrier.sub("", text) for text in texts)
 
     await host.detach((await host.attach("one", ON_BRIDGE)).container)
-    await eventually(lambda: "taac" not in there()[0])
+    await until(lambda: "taac" not in there()[0])
     before, rules = there(), await host.rules()
     for number in range(50):
         await host.set_local_networks([made(number)])
         await host.attach("one", on(number))
         await host.detach("one")
         await host.set_local_networks([])
-    await eventually(lambda: "ta0a" not in there()[0])
+    await until(lambda: "ta0a" not in there()[0])
     assert there() == before
     assert await host.rules() == rules

@@ -17,7 +17,6 @@ from tests.integration.network.lab import (
     ON_GWBRIDGE,
     OUTSIDE,
     connect,
-    eventually,
     in_host,
     ingress,
     inside,
@@ -38,6 +37,7 @@ from tests.integration.network.mesh_lab import (
     topology_of,
 )
 from tests.integration.network.sniffing import packet_socket, sniffing, userspace_programs
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -151,25 +151,25 @@ async def test_guards_close_ports_to_outsiders_and_containers(mesh: MeshHosts) -
         await await_answer(outside, ADDRESSES["a"], 2378)
         assert not await answers(outside, ADDRESSES["a"], 2377)
         shown = f"wg show {mesh['a'].device} peers"
-        await eventually(lambda: mesh["a"].run(shown).split() == [mesh["b"].public_key])
+        await until(lambda: mesh["a"].run(shown).split() == [mesh["b"].public_key])
 
 
 @pytest.mark.release
 async def test_device_outlives_the_agent_and_returns_after_damage(mesh: MeshHosts) -> None:
     a, b = mesh["a"], mesh["b"]
     assert b.files.key_path.stat().st_mode & 0o777 == 0o600
-    await eventually(lambda: len(a.files.load_endpoints()) == 2, 90)
+    await until(lambda: len(a.files.load_endpoints()) == 2, seconds=90)
     link = b.run(f"ip -o link show {b.device}")
     b.stop()
     await await_answer(namespace("c"), INNER["b"], 80)
     b.start()
 
     b.run("nft flush ruleset")
-    await eventually(lambda: "chain leaks" in b.run("nft list ruleset"))
+    await until(lambda: "chain leaks" in b.run("nft list ruleset"))
     b.run(f"ip route flush {SUBNET}")
-    await eventually(lambda: b.run("ip route").count(SUBNET) == 2)
+    await until(lambda: b.run("ip route").count(SUBNET) == 2)
     b.run(f"ip address flush {b.device}")
-    await eventually(b.has_address)
+    await until(b.has_address)
     assert b.run(f"ip -o link show {b.device}") == link
 
     for pid in userspace_programs(a.device):

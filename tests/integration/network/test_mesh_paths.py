@@ -1,6 +1,5 @@
 """Path selection and the MTU probe, with real WireGuard and nftables."""
 
-import asyncio
 import contextlib
 import os
 import sys
@@ -20,6 +19,7 @@ from tests.integration.network.mesh_lab import (
     running_mesh,
     topology_of,
 )
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -47,10 +47,7 @@ def dropping(match: str, *hosts: str) -> Iterator[None]:
 
 
 async def await_path(host: MeshHost, peer: str, wanted: Callable[[MeshPath], bool]) -> MeshPath:
-    async with asyncio.timeout(180):
-        while not wanted(path := (await host.paths())[peer]):  # noqa: ASYNC110 - no event
-            await asyncio.sleep(0.2)
-    return path
+    return (await until(host.paths, lambda paths: wanted(paths[peer]), 180, pause=0.2))[peer]
 
 
 @pytest.mark.release

@@ -24,7 +24,6 @@ from tests.integration.network.lab import (
     SUBNETS,
     Networks,
     ask,
-    eventually,
     gateway_network,
     in_host,
     ingress,
@@ -36,6 +35,7 @@ from tests.integration.network.lab import (
     within,
 )
 from tests.integration.network.managers import Managers
+from tests.polling import until
 
 pytestmark = [pytest.mark.root, pytest.mark.skipif(os.geteuid() != 0, reason="needs root")]
 
@@ -119,7 +119,7 @@ async def test_mtu_follows_late_address_and_persists_after_its_removal(
     async with running(networks["a"]):
         try:
             in_host("a", "sh", "-ec", vpn)
-            await eventually(lambda: mtu_on("a", "ta-c") == 1230, within=20)
+            await until(lambda: mtu_on("a", "ta-c") == 1230, seconds=20)
         finally:
             in_host("a", "ip", "link", "del", "vpn")
     await networks["a"].repair()

@@ -22,7 +22,6 @@ from tests.integration.network.lab import (
     Networks,
     ask,
     connect,
-    eventually,
     gateway_network,
     in_host,
     inside,
@@ -35,6 +34,7 @@ from tests.integration.network.lab import (
     set_bridge_filter,
 )
 from tests.integration.network.managers import Managers
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -322,9 +322,7 @@ async def test_damage_is_repaired_within_two_seconds(
         await ask(one.netns_path, "10.50.0.11", 80)
         before = [sorted(output.splitlines()) for output in state()]
         in_host("a", *damage.split())
-        async with asyncio.timeout(20):
-            while not _is(state, before):  # noqa: ASYNC110 - the kernel tells nobody
-                await asyncio.sleep(0.05)
+        await until(lambda: _is(state, before), seconds=20, pause=0.05)
         await ask(one.netns_path, "10.50.0.11", 80)
         await ask(one.netns_path, "fd50::b", 80)
 
@@ -424,5 +422,5 @@ async def test_ended_tasks_leak_no_devices_rules_or_descriptors(
         await managers.run(f"t{number}", "a", 10 + number, "red", "blue")
     for number in range(50):
         await managers.end(f"t{number}", "a")
-    await eventually(lambda: leftovers("a") == before)
+    await until(lambda: leftovers("a") == before)
     assert len(os.listdir("/proc/self/fd")) == descriptors

@@ -26,7 +26,6 @@ from tests.integration.network.lab import (
     ask,
     connect,
     cut_off,
-    eventually,
     flows,
     in_host,
     ingress,
@@ -36,6 +35,7 @@ from tests.integration.network.lab import (
     running,
     serving,
 )
+from tests.polling import until
 from tests.tools import UNSUPPORTED
 
 pytestmark = [
@@ -389,7 +389,7 @@ async def test_pending_connection_to_lost_host_moves_to_other_backend(
         async with serving(one.netns_path, "one"), asyncio.TaskGroup() as group:
             with cut_off("a"):
                 asking = group.create_task(ask(namespace(OUTSIDE), address, 8080))
-                await eventually(lambda: "SYN_SENT" in flows("c"))
+                await until(lambda: "SYN_SENT" in flows("c"))
                 await published.set_ingress([ingress(8080, one)])
                 assert (await asking)[0] == "one"
         await published.set_ingress([ingress(8080, lost)])

@@ -21,7 +21,6 @@ from tests.integration.network.lab import (
     LOCAL,
     ask,
     connect,
-    eventually,
     gateway_network,
     in_host,
     inside,
@@ -33,6 +32,7 @@ from tests.integration.network.lab import (
 )
 from tests.integration.network.managers import Managers
 from tests.integration.network.test_agent_restart_dns import resolve
+from tests.polling import until
 
 pytestmark = [
     pytest.mark.root,
@@ -197,7 +197,7 @@ async def test_task_restores_its_rules_after_a_flush(app: App) -> None:
         for task in (db, web):
             before = within(task.netns_path, "nft", "list", "ruleset").count("snat ip")
             within(task.netns_path, "nft", command)
-            await eventually(
+            await until(
                 lambda path=task.netns_path, count=before: (
                     within(path, "nft", "list", "ruleset").count("snat ip") == count
                 )

@@ -16,6 +16,7 @@ from agent.network.netns import enter
 from agent.network.tunnel_plan import ROTATE_SECONDS, TunnelPeer, inner_address
 from shoal.model.ids import NodeID
 from tests.integration.network import lab
+from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.timeout(60)]
 
@@ -88,14 +89,12 @@ class End:
 
 
 def settle(a: End, b: End) -> None:
-    deadline = time.monotonic() + 20
-    while True:
+    def exchange_settles() -> bool:
         a.apply(b)
         b.apply(a)
-        if a.end.stable and b.end.stable and a.keys and b.keys:
-            return
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+        return bool(a.end.stable and b.end.stable and a.keys and b.keys)
+
+    eventually(exchange_settles, seconds=20, pause=0.05)
 
 
 @pytest.fixture

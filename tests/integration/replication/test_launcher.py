@@ -20,6 +20,7 @@ from agent.replication.qemu.launcher import Launcher
 from agent.runtime.oci import cgroups
 from agent.runtime.oci.pidfd import ProcessID, identify, is_alive
 from shoal.common.linux.process_files import process_file
+from tests.polling import until
 from tests.tools import UNSUPPORTED
 
 pytestmark = [
@@ -80,9 +81,12 @@ async def test_program_does_not_start_if_agent_dies_before_recording_it(
     cgroup: str, tmp_path: Path
 ) -> None:
     await run_agent(cgroup, tmp_path, "before")
-    while cgroups.processes(cgroups.detect(), cgroup):
-        assert not (tmp_path / "started").exists()
-        await asyncio.sleep(0.05)
+    await until(
+        lambda: cgroups.processes(cgroups.detect(), cgroup),
+        lambda left: not left or (tmp_path / "started").exists(),
+        seconds=None,
+        pause=0.05,
+    )
     assert not (tmp_path / "started").exists()
 
 

@@ -31,6 +31,7 @@ from tests.contract.data_path_nodes import (
     replicate,
     stalled,
 )
+from tests.polling import until
 
 pytestmark = pytest.mark.root
 
@@ -228,9 +229,7 @@ async def test_file_system_error_is_a_fault_and_the_next_mount_repairs_it(nodes:
     await a.write(1, b"row")
     device = device_of(next((a.run / UID).glob("engine-*")) / "disk")
     await asyncio.to_thread(Path(f"/sys/fs/ext4/{device}/trigger_fs_error").write_text, "test")
-    async with asyncio.timeout(60):
-        while (await a.copy.observe()).fault is not Fault.FILE_SYSTEM:  # noqa: ASYNC110
-            await asyncio.sleep(0.05)
+    await until(a.copy.observe, lambda state: state.fault is Fault.FILE_SYSTEM, 60, pause=0.05)
     await a.copy.kill()
     await promote(a)
     await a.write(2, b"new")

@@ -1,6 +1,5 @@
 """The choice of a storage daemon, its download, the self-test, and a node's eligibility."""
 
-import asyncio
 import os
 import shutil
 import subprocess
@@ -18,6 +17,7 @@ from shoal.common.host.replication_support import run_self_test
 from shoal.common.linux.mountinfo import mount_points_below
 from shoal.common.linux.programs import run_program
 from shoal.model.errors import FailedPrecondition
+from tests.polling import until
 from tests.tools import UNSUPPORTED
 from tests.volume_watchdog import engines_below
 
@@ -104,8 +104,7 @@ async def test_eligibility_follows_installation_and_self_test(tmp_path, monkeypa
     assert "no space left" in await node.why_not()
 
     (tmp_path / "repaired").touch()
-    while await node.why_not():  # noqa: ASYNC110
-        await asyncio.sleep(0.05)
+    await until(node.why_not, lambda reason: not reason, seconds=None, pause=0.05)
     await node.require()
     assert runs.read_text() == "run\n"
 

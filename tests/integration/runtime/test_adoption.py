@@ -25,6 +25,7 @@ from shoal.common.linux.inotify import Inotify
 from shoal.model.errors import FailedPrecondition
 from tests.contract.busybox import make_bundle, make_request, make_rootfs
 from tests.contract.oci_programs import program, states
+from tests.polling import until
 
 __all__ = ["program"]
 
@@ -102,12 +103,7 @@ async def host(program: str, tmp_path: Path) -> AsyncIterator[Host]:
     finally:
         hierarchies = cgroups.detect()
         cgroups.kill_all(hierarchies, made.parent)
-        for _ in range(500):
-            if cgroups.remove(hierarchies, made.parent):
-                break
-            await asyncio.sleep(0.01)
-        else:
-            pytest.fail("cgroups are left over")
+        await until(lambda: cgroups.remove(hierarchies, made.parent), seconds=10)
 
 
 async def test_a_running_container_is_adopted(host: Host) -> None:
@@ -143,9 +139,7 @@ async def test_exit_during_agent_downtime_is_recorded(host: Host) -> None:
     bundle = host.bundle("i=0; while [ $i -lt 3000 ]; do echo $i; i=$((i+1)); done; exit 6")
     await host.killed_agent(bundle)
     exits = bundle.directory / conmon.EXITS / bundle.id
-    async with asyncio.timeout(10):
-        while not exits.exists():  # noqa: ASYNC110 - the kernel gives no event
-            await asyncio.sleep(0.01)
+    await until(exits.exists, seconds=10)
     async with host.agent() as runtime:
         found = await runtime.adopt(bundle)
         assert found is not None

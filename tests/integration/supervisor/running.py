@@ -6,8 +6,7 @@ import select
 import socket
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -15,6 +14,7 @@ from typing import Any
 import msgspec
 
 from shoal.common.host.config import HostConfig
+from tests.polling import any_result, eventually
 
 TRIVIAL = "tests.integration.supervisor.programs.trivial"
 _ROOT = Path(__file__).parents[3]
@@ -69,25 +69,25 @@ class RunningHost:
         return pids if pids["host"] == self.process.pid else {}
 
     def wait_pid(self, name: str, other_than: int = 0) -> int:
-        pid = until(lambda: self.pids().get(name) not in (None, other_than), self.log)
-        assert pid
-        found = self.pids()[name]
-        assert found is not None
-        return found
+        return eventually(
+            lambda: self.pids().get(name),
+            lambda pid: pid not in (None, other_than),
+            pause=0.005,
+            details=self.log.read_text,
+        )
 
     def ask(self, child: str, order: Mapping[str, Any]) -> dict[str, Any]:
-        deadline = time.monotonic() + 10
-        while True:
-            with socket.socket(socket.AF_UNIX) as connection:
-                try:
-                    connection.connect(f"{self.config.run}/{child}.sock")
-                except (FileNotFoundError, ConnectionRefusedError):
-                    assert time.monotonic() < deadline, self.log.read_text()
-                    time.sleep(0.005)
-                    continue
-                connection.sendall(json.dumps(order).encode() + b"\n")
-                reply: dict[str, Any] = json.loads(connection.makefile().readline() or "{}")
-                return reply
+        with socket.socket(socket.AF_UNIX) as connection:
+            eventually(
+                lambda: connection.connect(f"{self.config.run}/{child}.sock"),
+                any_result,
+                pause=0.005,
+                ignoring=(FileNotFoundError, ConnectionRefusedError),
+                details=self.log.read_text,
+            )
+            connection.sendall(json.dumps(order).encode() + b"\n")
+            reply: dict[str, Any] = json.loads(connection.makefile().readline() or "{}")
+            return reply
 
     def events(self, event: str) -> list[dict[str, Any]]:
         """Return the supervisor's log entries for an event."""
@@ -106,15 +106,6 @@ class RunningHost:
             self.process.wait(30)
 
 
-def until(condition: Callable[[], bool], log: Path | None = None, limit: float = 30) -> bool:
-    deadline = time.monotonic() + limit
-    while not condition():
-        if time.monotonic() > deadline:
-            raise AssertionError(log.read_text() if log else "not in time")
-        time.sleep(0.005)
-    return True
-
-
 def command_line(pid: int) -> list[str]:
     return _given_at_start(pid, "cmdline")
 
@@ -126,7 +117,7 @@ def environment(pid: int) -> list[str]:
 def _given_at_start(pid: int, name: str) -> list[str]:
     """Wait for the file: the supervisor reports a PID during `exec`, when it is empty."""
     file = Path(f"/proc/{pid}/{name}")
-    until(lambda: bool(file.read_bytes()))
+    eventually(lambda: bool(file.read_bytes()), seconds=30, pause=0.005)
     return file.read_text().split("\0")
 
 

@@ -11,8 +11,9 @@ import pytest
 
 from shoal.cli.cluster.host_facts import parse_facts
 from shoal.common.host.daemon_problems import crashing_daemons
-from tests.integration.supervisor.running import RunningHost, host, until
+from tests.integration.supervisor.running import RunningHost, host
 from tests.integration.supervisor.test_supervision import etcd_command
+from tests.polling import eventually
 
 pytestmark = pytest.mark.root
 CRASHING = "tests.integration.supervisor.programs.crashing"
@@ -20,10 +21,10 @@ CRASHING = "tests.integration.supervisor.programs.crashing"
 
 def ping(running: RunningHost) -> str:
     path = Path(running.config.run, "docker.sock")
-    until(path.exists, running.log)
+    eventually(path.exists, seconds=30, pause=0.005, details=running.log.read_text)
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(30)
-        until(lambda: connection.connect_ex(str(path)) == 0)
+        eventually(lambda: connection.connect_ex(str(path)) == 0, seconds=30, pause=0.005)
         connection.sendall(b"GET /_ping HTTP/1.1\r\n\r\n")
         return connection.makefile().read()
 
@@ -45,7 +46,12 @@ def test_clients_wait_for_a_restart_and_get_the_cause_of_a_crash_loop(tmp_path: 
         assert "(exit status 1)" in crashing_daemons(running.config.run)["agent"]
 
         (tmp_path / "crash").unlink()
-        until(lambda: " 200 " in ping(running), running.log)
+        eventually(
+            lambda: " 200 " in ping(running),
+            seconds=30,
+            pause=0.005,
+            details=running.log.read_text,
+        )
 
 
 @pytest.mark.release
@@ -68,8 +74,17 @@ def test_commands_name_the_crash_of_an_agent_that_never_served(tmp_path: Path) -
         assert not parse_facts(f"\n@@running\n{done.stdout}yes\n", 0).is_running
 
         (tmp_path / "crash").unlink()
-        until(lambda: " 200 " in ping(running), running.log)
-        until(lambda: not crashing_daemons(running.config.run), running.log, limit=60)
+        eventually(
+            lambda: " 200 " in ping(running),
+            seconds=30,
+            pause=0.005,
+            details=running.log.read_text,
+        )
+        eventually(
+            lambda: not crashing_daemons(running.config.run),
+            pause=0.005,
+            details=running.log.read_text,
+        )
 
 
 def test_crashing_etcd_is_reported_with_its_error_until_it_is_stopped(tmp_path: Path) -> None:
@@ -78,7 +93,12 @@ def test_crashing_etcd_is_reported_with_its_error_until_it_is_stopped(tmp_path: 
         data.mkdir(parents=True)
         (data / "db").write_bytes(b"garbage!" * 4096)
         running.ask("agent", {"start_etcd": [*etcd_command(21404), "--logger=zap"]})
-        until(lambda: "etcd" in crashing_daemons(running.config.run), running.log)
+        eventually(
+            lambda: "etcd" in crashing_daemons(running.config.run),
+            seconds=30,
+            pause=0.005,
+            details=running.log.read_text,
+        )
         assert "invalid database" in crashing_daemons(running.config.run)["etcd"]
         assert "goroutine" in running.log.read_text()
         running.ask("agent", {"stop_etcd": False})

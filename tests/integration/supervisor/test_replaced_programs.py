@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from shoal.common.host.config import HostConfig
-from tests.integration.supervisor.running import TRIVIAL, RunningHost, gone, until
+from tests.integration.supervisor.running import TRIVIAL, RunningHost, gone
+from tests.polling import eventually
 
 pytestmark = pytest.mark.root
 
@@ -57,7 +58,12 @@ def running(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Running
 def versions(running: RunningHost, count: int) -> list[str]:
     """Wait for `count` process starts and return the module versions of each."""
     file = Path(running.config.state) / "versions"
-    until(lambda: file.exists() and len(file.read_text().splitlines()) == count, running.log)
+    eventually(
+        lambda: file.exists() and len(file.read_text().splitlines()) == count,
+        seconds=30,
+        pause=0.005,
+        details=running.log.read_text,
+    )
     return file.read_text().splitlines()
 
 

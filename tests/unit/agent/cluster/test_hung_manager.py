@@ -7,7 +7,7 @@ from agent.cluster import hung_manager
 from shoal.common.host.config import HostConfig
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.host.store_socket import store_socket
-from tests.integration.agent.cluster import until
+from tests.polling import until
 
 
 async def test_silent_manager_is_reported_until_it_is_gone(tmp_path, monkeypatch):
