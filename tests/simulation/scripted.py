@@ -1,7 +1,7 @@
 """Runs a simulated cluster with a script in place of its random users and faults."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 
 from typing_extensions import override
 
@@ -10,6 +10,7 @@ from manager.orchestration.control_loop.table import TABLE
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
+from tests import polling
 from tests.builders import make_spec
 from tests.simulation.components import REAL, Components
 from tests.simulation.world import World, run_world
@@ -36,9 +37,7 @@ def play(
     assert not world.truth.violations, "\n".join([*world.trace[-60:], *world.truth.violations])
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    while not holds():  # noqa: ASYNC110 - time is virtual
-        await asyncio.sleep(0.05)
+until = partial(polling.until, seconds=None, pause=0.05)
 
 
 def running(world: World, service: ServiceID) -> list[NodeID]:

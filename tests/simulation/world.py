@@ -27,6 +27,7 @@ from shoal.model.objects import Cluster, ManagerInfo, Network, Node
 from shoal.model.states import NodeRole
 from tests.doubles.fake_controller import ContainerEvent
 from tests.doubles.simulated_store import Faults
+from tests.polling import until
 from tests.simulation.administrator import administer
 from tests.simulation.at_rest import reasons_not_at_rest
 from tests.simulation.checks import (
@@ -247,8 +248,10 @@ class World:
         self.truth.say(f"{name} joins")
         await self._create([self._node(name)], "joined")
         # A join returns once a manager's cache has the node.
-        while not any(manager.memory.node(name) for manager in self.managers.values()):  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
+        await until(
+            lambda: any(manager.memory.node(name) for manager in self.managers.values()),
+            seconds=None,
+        )
         self._make_host(name).begin(self._addresses())
 
     def user(self) -> User:

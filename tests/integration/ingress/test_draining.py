@@ -11,7 +11,7 @@ import aiohttp
 import pytest
 
 from agent.ingress.loopback import TraefikClient
-from agent.ingress.route_applier import MOUNTED, Proxy, Wanted
+from agent.ingress.route_applier import MOUNTED, RouteApplier, Wanted
 from agent.network.tcp_activity import unanswered_peers
 from shoal.model.spec.service import ServiceSpec
 from tests.integration.ingress.test_traefik import Traefik, backend, routed, started
@@ -32,7 +32,7 @@ def traefik(tmp_path: Path) -> Iterator[Traefik]:
 @pytest.fixture
 async def route(traefik: Traefik) -> AsyncIterator[Route]:
     """Yield a function that routes x.test to a port, and returns when `Applied` is due."""
-    proxy = Proxy(traefik.directory, AsyncMock(), AsyncMock())
+    proxy = RouteApplier(traefik.directory, AsyncMock(), AsyncMock())
     proxy.follow(Mock(state=Mock(pid=os.getpid())))
 
     async def apply(port: int, *others: ServiceSpec) -> None:

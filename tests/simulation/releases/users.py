@@ -21,6 +21,7 @@ from shoal.model.canary.records import Canary
 from shoal.model.errors import ClusterError
 from shoal.model.ids import NodeID
 from tests.doubles.fake_controller import Behaviour
+from tests.polling import until
 from tests.simulation.managers import Manager
 from tests.simulation.releases.visitors import BAD, Visitors
 from tests.simulation.truth import Truth
@@ -217,8 +218,7 @@ class Developer:
         try:
             async with asyncio.timeout(patience):
                 for _ in range(attempts):
-                    while not self._managers:  # noqa: ASYNC110 - time is virtual
-                        await asyncio.sleep(0.5)
+                    await until(lambda: self._managers, seconds=None, pause=0.5)
                     manager = self._rng.choice(list(self._managers.values()))
                     say(f"{what} at {manager.node}")
                     if await self._ends_at(manager, partial(command, manager, send), say):

@@ -22,6 +22,7 @@ from tests.doubles.fake_controller import (
 )
 from tests.doubles.simulated_data_path import OpenFiles, SimulatedDataPath
 from tests.doubles.simulated_disks import Chunks
+from tests.polling import until
 from tests.simulation.replication.acknowledgements import Acknowledgements, Place
 from tests.simulation.virtual_time import VirtualClock
 
@@ -62,8 +63,9 @@ class _Writer:
     async def end(self) -> None:
         """Return once no write is in progress, and no other will begin."""
         self.is_signalled = True
-        while self.is_writing and self.container.runs:  # noqa: ASYNC110 - time is virtual
-            await asyncio.sleep(0.1)
+        await until(
+            lambda: not (self.is_writing and self.container.runs), seconds=None, pause=0.1
+        )
 
 
 class VolumeEngine(FakeHost):

@@ -80,8 +80,7 @@ def test_commits_wait_for_a_primary_that_dies_while_its_copy_catches_up() -> Non
         assert record.secondary is not None
         world.data_paths[record.secondary].copy(record.uid).crash_server()
         primary = world.data_paths[record.primary].copy(record.uid)
-        while primary.state.progress is None:  # noqa: ASYNC110 - time is virtual
-            await asyncio.sleep(0.001)
+        await until(lambda: primary.state.progress is not None, pause=0.001)
         world.lose_power(record.primary)
         await asyncio.sleep(15)
         (volume,) = world.truth.view.all_keyed(ReplicatedVolume)

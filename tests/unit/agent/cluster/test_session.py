@@ -14,6 +14,7 @@ from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ids import ServiceID, TaskID
 from shoal.model.objects import NodeReport, TaskStatus
 from shoal.model.states import TaskState
+from tests.polling import until
 
 
 class Wire:
@@ -98,14 +99,6 @@ async def talking(
         return await running
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    for _ in range(1000):
-        if condition():
-            return
-        await asyncio.sleep(0)
-    raise AssertionError("it does not come to that")
-
-
 async def test_assignments_received_during_apply_are_batched() -> None:
     wire, host = Wire(), Host()
 
@@ -114,9 +107,9 @@ async def test_assignments_received_during_apply_are_batched() -> None:
         await host.begun.wait()
         for sequence, task in enumerate("bcde", 2):
             wire.assign(sequence, task)
-        await until(lambda: wire.unread == 0)
+        await until(lambda: wire.unread == 0, pause=0)
         host.may.set()
-        await until(lambda: wire.applied()[-1:] == [5])
+        await until(lambda: wire.applied()[-1:] == [5], pause=0)
 
     await talking(wire, host, Reports(), test)
     assert host.acted[0] == ["a"]
@@ -144,10 +137,10 @@ async def test_status_ack_is_handled_while_assignments_are_applied() -> None:
         wire.assign(1, "a")
         await host.begun.wait()
         reports.put(TaskID("a"), TaskStatus(state=TaskState.RUNNING))
-        await until(lambda: wire.sent[-1].WhichOneof("said") == "status")
+        await until(lambda: wire.sent[-1].WhichOneof("said") == "status", pause=0)
         ack = dispatcher_pb2.StatusAck(sequence=wire.sent[-1].status.sequence)
         wire.say(dispatcher_pb2.ManagerMessage(status_ack=ack))
-        await until(lambda: reports.all_acknowledged)
+        await until(lambda: reports.all_acknowledged, pause=0)
         host.may.set()
 
     await talking(wire, host, reports, test)
@@ -173,9 +166,9 @@ async def test_sequence_gap_triggers_resync() -> None:
     async def test() -> None:
         wire.assign(1, "a")
         wire.assign(3, "c")
-        await until(lambda: any(m.WhichOneof("said") == "resync" for m in wire.sent))
+        await until(lambda: any(m.WhichOneof("said") == "resync" for m in wire.sent), pause=0)
         wire.assign(1, "a", "b", "c", revision=4)
-        await until(lambda: wire.applied()[-1:] == [1] and len(host.acted) > 1)
+        await until(lambda: wire.applied()[-1:] == [1] and len(host.acted) > 1, pause=0)
 
     await talking(wire, host, Reports(), test)
     assert host.acted == [["a"], ["a", "b", "c"]]
@@ -189,9 +182,9 @@ async def test_session_has_applied_only_once_the_network_follows_its_assignments
     async with asyncio.TaskGroup() as group:
         running = group.create_task(session.run())
         wire.assign(1, "a")
-        await until(lambda: bool(host.acted))
+        await until(lambda: bool(host.acted), pause=0)
         assert not session.has_applied
         host.network_applied = True
         session.wake()
-        await until(lambda: session.has_applied)
+        await until(lambda: session.has_applied, pause=0)
         running.cancel()

@@ -9,7 +9,8 @@ from proto import dispatcher_pb2
 from shoal.model.ids import TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
-from tests.unit.agent.cluster.test_session import Host, Wire, talking, until
+from tests.polling import until
+from tests.unit.agent.cluster.test_session import Host, Wire, talking
 
 pytestmark = pytest.mark.looptime
 
@@ -46,7 +47,7 @@ async def test_fifty_starts_take_few_updates_and_the_last_does_not_wait():
         for number in range(50):
             await asyncio.sleep(SPACING_SECONDS / 10)
             put(reports, number, TaskState.RUNNING)
-        await until(lambda: reports.all_acknowledged)
+        await until(lambda: reports.all_acknowledged, pause=0)
 
     await talking(wire, Host(), reports, test)
     assert len(wire.updates) <= 6 + MANY_STARTS
@@ -57,12 +58,12 @@ async def test_status_beside_stuck_starts_is_sent_after_the_spacing():
     wire, reports = AcknowledgingWire(), starting(50)
 
     async def test():
-        await until(lambda: reports.all_acknowledged)
+        await until(lambda: reports.all_acknowledged, pause=0)
         put(reports, 7, TaskState.RUNNING)
         await asyncio.sleep(SPACING_SECONDS / 2)
         assert wire.updates[1:] == []
         await asyncio.sleep(SPACING_SECONDS / 2)
-        await until(lambda: wire.updates[1:] == [["7"]])
+        await until(lambda: wire.updates[1:] == [["7"]], pause=0)
 
     await talking(wire, Host(), reports, test)
 
@@ -74,9 +75,9 @@ async def test_ended_task_or_one_of_few_is_reported_at_once(count, state):
     wire, reports = AcknowledgingWire(), starting(count)
 
     async def test():
-        await until(lambda: reports.all_acknowledged)
+        await until(lambda: reports.all_acknowledged, pause=0)
         put(reports, 1, state)
-        await until(lambda: wire.updates[1:] == [["1"]])
+        await until(lambda: wire.updates[1:] == [["1"]], pause=0)
 
     await talking(wire, Host(), reports, test)
 
@@ -92,6 +93,6 @@ async def test_steps_of_a_quick_start_are_one_update(last, seconds):
             assert wire.updates == []
             put(reports, 1, TaskState[state])
         await asyncio.sleep(seconds)
-        await until(lambda: wire.updates == [["1"]])
+        await until(lambda: wire.updates == [["1"]], pause=0)
 
     await talking(wire, Host(), reports, test)

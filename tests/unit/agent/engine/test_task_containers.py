@@ -36,6 +36,7 @@ from shoal.model.ids import ServiceID, TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.containers import make_container, make_record
+from tests.polling import until
 
 TASK = AssignedTask(
     id=TaskID("t"), service_id=ServiceID("s"), service_name="web", name="web.1.t"
@@ -184,8 +185,7 @@ async def test_task_shutdown_wins_over_manual_restart(
     bench.process.may_end.clear()
     async with asyncio.TaskGroup() as group:
         restarting = group.create_task(_refused(bench.lifecycle.restart(bench.container)))
-        while not bench.container.restarting_by_user:  # noqa: ASYNC110 - a few turns of the loop
-            await asyncio.sleep(0)
+        await until(lambda: bench.container.restarting_by_user, pause=0)
         stopping = group.create_task(bench.controller.shutdown())
         await asyncio.sleep(0)
         bench.process.may_end.set()
@@ -252,8 +252,7 @@ async def test_shutdown_stops_container_that_is_still_starting(bench: Bench) -> 
     bench.process.may_start.clear()
     async with asyncio.TaskGroup() as group:
         starting = group.create_task(bench.controller.start())
-        while not bench.process.launched:  # noqa: ASYNC110 - a few turns of the loop
-            await asyncio.sleep(0)
+        await until(lambda: bench.process.launched, pause=0)
         starting.cancel()
         stopping = group.create_task(bench.controller.shutdown())
         await asyncio.sleep(0)
@@ -267,8 +266,7 @@ async def test_restart_completes_after_client_disconnects(bench: Bench) -> None:
     bench.process.may_end.clear()
     async with asyncio.TaskGroup() as group:
         client = group.create_task(bench.lifecycle.restart(bench.container))
-        while not bench.container.restarting_by_user:  # noqa: ASYNC110 - a few turns of the loop
-            await asyncio.sleep(0)
+        await until(lambda: bench.container.restarting_by_user, pause=0)
         client.cancel()
     bench.process.may_end.set()
     while bench.container.restarting_by_user:

@@ -3,11 +3,11 @@
 import os
 import signal
 import subprocess
-import time
 
 import pytest
 
 from agent.ingress.reload_timer import STARVED_SECONDS, STUCK_SECONDS, ReloadTimer
+from tests.polling import eventually
 
 
 @pytest.fixture
@@ -42,9 +42,6 @@ def test_wait_for_a_cpu_extends_the_time_up_to_a_limit(starved, monkeypatch):
     monkeypatch.setattr("agent.ingress.reload_timer.STUCK_SECONDS", 0.9)
     timer = ReloadTimer(starved)
     timer.tick()
-    deadline = time.monotonic() + 10
-    while timer.is_stuck():
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+    eventually(timer.is_stuck, lambda is_stuck: not is_stuck, 10, pause=0.05)
     monkeypatch.setattr("agent.ingress.reload_timer.STUCK_SECONDS", STARVED_SECONDS + 0.9)
     assert ticks_until_stuck(timer) == STARVED_SECONDS

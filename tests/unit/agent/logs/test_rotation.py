@@ -13,6 +13,7 @@ from agent.logs.query import LogQuery
 from agent.logs.reader import LogReader
 from agent.logs.rotation import Rotation, Rotator
 from shoal.common.linux.inotify import Inotify
+from tests.polling import until
 from tests.unit.agent.logs.writing import Record, err, out, part, plainly, read, write
 
 
@@ -60,8 +61,7 @@ async def test_full_disk_postpones_rotation(
             await tried.wait()
             assert (tmp_path / "log").exists()
             full.clear()
-            while not (tmp_path / "log.1").exists():  # noqa: ASYNC110 - a thread renames it
-                await asyncio.sleep(0.01)
+            await until((tmp_path / "log.1").exists)
         running.cancel()
     assert await shown(tmp_path) == ["kept\n"]
 

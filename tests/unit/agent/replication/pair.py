@@ -3,6 +3,7 @@
 import asyncio
 import functools
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +20,7 @@ from shoal.model.errors import Internal, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import AssignedReplication, Discard, Phase, VolumeRecord
 from shoal.model.replication.reports import Ask, CopyReport
+from tests import polling
 from tests.doubles.simulated_data_path import SimulatedCopy, SimulatedDataPath, files_of
 from tests.doubles.simulated_disks import Chunks, Lan
 from tests.simulation.virtual_time import run_virtually
@@ -38,10 +40,7 @@ NEW = VolumeRecord(
 _ORIGINAL = Path("/original")
 
 
-async def until(condition: Callable[[], object], seconds: float = 120) -> None:
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - time is virtual
-            await asyncio.sleep(0.01)
+until = partial(polling.until, seconds=120, pause=0.01)
 
 
 class States:

@@ -16,6 +16,7 @@ from shoal.model.ids import ServiceID, TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.states import TaskState
 from tests.doubles.fake_controller import Behaviour, FakeHost
+from tests.polling import until
 
 pytestmark = pytest.mark.looptime
 
@@ -47,9 +48,7 @@ class Running:
         self.said.append((round(now - self.at[TaskState.PREPARING]), status.message))
 
     async def reach(self, state: TaskState) -> float:
-        async with asyncio.timeout(60):
-            while state not in self.at:  # noqa: ASYNC110 - virtual time
-                await asyncio.sleep(0.01)
+        await until(lambda: self.at, lambda reached: state in reached, 60, pause=0.01)
         return self.at[state]
 
 

@@ -1,7 +1,7 @@
 """Logs of services and tasks, and requests that managers forward to agents (here fake ones)."""
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -20,6 +20,7 @@ from shoal.model.changes import Delete, Update
 from shoal.model.errors import NotFound
 from shoal.model.ids import NodeID
 from shoal.model.states import TaskState
+from tests.polling import until
 from tests.unit.manager.api.manager_api import ME, WORKER, Client, Manager, manager_api
 from tests.unit.manager.api.test_cluster import service_of, task_of
 
@@ -184,14 +185,14 @@ async def test_follow_adds_new_tasks_and_resumes_after_disconnect(tmp_path: Path
         async with asyncio.TaskGroup() as group:
             path = "/services/web/logs?stdout=1&follow=1"
             reading = group.create_task(read_lines(client, path, 4))
-            await until(lambda: len(m1.asked) == 1)
+            await until(lambda: len(m1.asked) == 1, seconds=None)
             await manager.create(task_of(service_of(), 2, WORKER))
-            await until(lambda: len(w1.asked) == 1)
+            await until(lambda: len(w1.asked) == 1, seconds=None)
             m1.cut = True
             m1.more.set()
-            await until(lambda: not m1.cut)
+            await until(lambda: not m1.cut, seconds=None)
             lines.append((STDOUT, f"{at(1)} two\n"))  # lines can share a timestamp
-            await until(lambda: len(m1.asked) == 2)
+            await until(lambda: len(m1.asked) == 2, seconds=None)
             lines.append((STDOUT, f"{at(3)} three\n"))
             m1.more.set()
         found = [line for _, line in reading.result()]
@@ -209,7 +210,7 @@ async def test_follow_ends_when_service_is_removed(tmp_path: Path) -> None:
         async with asyncio.TaskGroup() as group:
             path = "/services/web/logs?stdout=1&follow=1"
             reading = group.create_task(read_lines(client, path, None))
-            await until(lambda: len(m1.asked) == 1)
+            await until(lambda: len(m1.asked) == 1, seconds=None)
             await manager.write(Delete(manager.memory.service(service.id)))  # type: ignore[arg-type]
             m1.containers["1" * 64] = []
             m1.cut = True
@@ -218,12 +219,6 @@ async def test_follow_ends_when_service_is_removed(tmp_path: Path) -> None:
             assert found is not None
             await manager.write(Update(msgspec.structs.replace(found, slot=2)))
         assert reading.result()[0] == (STDOUT, "one\n")
-
-
-async def until(true: Callable[[], bool]) -> None:
-    """Poll until a condition holds; the test's timeout limits the wait."""
-    while not true():  # noqa: ASYNC110 - what is waited for has no event
-        await asyncio.sleep(0.005)
 
 
 async def test_container_requests_are_forwarded_to_their_node(tmp_path: Path) -> None:

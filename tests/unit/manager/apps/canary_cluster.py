@@ -27,6 +27,7 @@ from shoal.model.objects import EngineDescription, NodeReport, Service
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.traffic import Side, Sides, Totals, Traffic, Watched
 from tests.controllers import run_controller
+from tests.polling import until
 from tests.unit.manager.api.manager_api import Manager
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 
@@ -95,9 +96,7 @@ class CanaryCluster:
         await report_abilities(self.shop.manager)
 
     async def until(self, holds: Callable[[], object]) -> None:
-        async with asyncio.timeout(600):
-            while not holds():  # noqa: ASYNC110 - in virtual time
-                await asyncio.sleep(0.25)
+        await until(holds, seconds=600, pause=0.25)
 
     async def decide(self, verb: str, version: int = 0) -> Verdict:
         manager, events = self.shop.manager, list[DeployEvent]()

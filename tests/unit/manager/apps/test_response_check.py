@@ -12,6 +12,7 @@ from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.changes import Update
 from shoal.model.rollouts import Phase, RolloutCheck
 from shoal.model.states import NodeState
+from tests.polling import until
 from tests.unit.manager.apps.app_cluster import AppCluster, project, simulated
 from tests.unit.manager.apps.test_stored_rollouts import (
     allow_ingress,
@@ -32,10 +33,12 @@ def lines(shop: AppCluster) -> list[str]:
 async def leave_at_check(shop: AppCluster, document) -> None:
     """Start a deploy, disconnect, and return once only its check is left."""
     await leave(shop, document)
-    for _ in range(200):
-        if all(step.now.phase is Phase.SUCCEEDED for step in stored(shop).services.values()):
-            break
-        await asyncio.sleep(0.5)
+    await until(
+        lambda: {step.now.phase for step in stored(shop).services.values()},
+        lambda phases: phases <= {Phase.SUCCEEDED},
+        100,
+        pause=0.5,
+    )
     assert stored(shop).is_running
 
 

@@ -21,6 +21,7 @@ from shoal.model.ingress.api import IngressSpec
 from shoal.model.states import TaskState
 from shoal.model.traffic import NodeTraffic
 from tests.controllers import run_controller
+from tests.polling import until
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
 from tests.unit.manager.apps.test_domains import change
 from tests.unit.manager.apps.test_stop_and_start import live, restart, scale, start, stop
@@ -69,9 +70,7 @@ class Staging:
         return bool(routing_table(self.memory).routing.wakes)
 
     async def until_held(self) -> None:
-        async with asyncio.timeout(2 * IDLE):
-            while not self.is_held:  # noqa: ASYNC110 - in virtual time
-                await asyncio.sleep(0.1)
+        await until(lambda: self.is_held, seconds=2 * IDLE, pause=0.1)
 
     async def wake(self, node: str = "") -> None:
         manager = self.cluster.manager

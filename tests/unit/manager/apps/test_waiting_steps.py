@@ -15,6 +15,7 @@ from shoal.model.api.canaries import CanaryOptions
 from shoal.model.apps.versions import AppVersion
 from shoal.model.autoscaling.manual import with_replicas
 from shoal.model.rollouts import AppRollout, Phase
+from tests.polling import until
 from tests.unit.manager.apps.app_cluster import APP, after, project, simulated
 
 
@@ -120,8 +121,7 @@ async def waiting_behind_update(shop, image):
     """Begin a deploy of web:3 while the update of web to `image` is unfinished."""
     await (await begin(shop, "db", "web:1"))
     earlier = await begin(shop, "db", image, 0)
-    while shop.images()["web"] != image:  # noqa: ASYNC110
-        await asyncio.sleep(0.05)
+    await until(shop.images, lambda images: images["web"] == image, seconds=None, pause=0.05)
     deploy = await begin(shop, "slow", "web:3", 0.5)
     assert shop.images()["web"] == image
     await earlier

@@ -41,6 +41,7 @@ from shoal.model.volume_jobs import Tested
 from shoal.model.volumes.locations import NodeVolumes, VolumeClaim, VolumeReport
 from shoal.model.volumes.snapshot_content import DumpFormat, SnapshotContent
 from tests.controllers import run_controller
+from tests.polling import until
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import HOSTNAMES, ME, running_manager
@@ -278,8 +279,12 @@ class BackedUpApps:
         await self.settle()
 
     async def settle(self) -> None:
-        while any(v.is_busy for v in backup_status(self.memory, self.now()).volumes):  # noqa: ASYNC110
-            await asyncio.sleep(1)
+        await until(
+            lambda: [v for v in backup_status(self.memory, self.now()).volumes if v.is_busy],
+            lambda busy: not busy,
+            seconds=None,
+            pause=1,
+        )
 
     async def begin_restore(self, app: str = "shop", **request) -> None:
         await self.call(self.handlers.restore, RestoreRequest(**request), app)
@@ -289,9 +294,9 @@ class BackedUpApps:
         return await self.restored(app)
 
     async def restored(self, app: str = "shop", when=lambda r: r.has_ended) -> AppRestore:
-        while not when(restore := self.memory.keyed(AppRestore, app)):  # noqa: ASYNC110
-            await asyncio.sleep(0.25)
-        return restore
+        return await until(
+            lambda: self.memory.keyed(AppRestore, app), when, seconds=None, pause=0.25
+        )
 
     def states(self) -> dict[str, str]:
         return {v.volume: v.state for v in backup_status(self.memory, self.now()).volumes}

@@ -20,6 +20,7 @@ from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.errors import FailedPrecondition
 from tests.controllers import run_controller
 from tests.integration.compose.settings_app import SettingsApp
+from tests.polling import until
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.manager_api import CLUSTER
 from tests.unit.manager.backup import backed_up_apps as base
@@ -149,8 +150,12 @@ class DefinedApps:
         await self._settle()
 
     async def _settle(self) -> None:
-        while any(one.is_busy for one in definition_statuses(self.memory, self.apps.now())):  # noqa: ASYNC110
-            await asyncio.sleep(1)
+        await until(
+            lambda: definition_statuses(self.memory, self.apps.now()),
+            lambda statuses: not any(status.is_busy for status in statuses),
+            seconds=None,
+            pause=1,
+        )
 
     def stored(self, kind: str = "definition") -> list[bytes]:
         return self.place.apps[OWN].of_kind(kind)

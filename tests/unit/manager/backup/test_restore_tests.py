@@ -13,6 +13,7 @@ from shoal.model.api.repositories import Retention
 from shoal.model.changes import Update
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
 from shoal.model.restore_tests import BackupDoubt, RestoreTestRecord
+from tests.polling import until
 from tests.unit.manager.backup.backed_up_apps import HOUR, MINUTE, app_with, simulated
 from tests.unit.manager.backup.test_volume_schedule import alerted
 
@@ -32,9 +33,12 @@ async def request(apps, *volumes: str) -> None:
 
 async def run_test(apps):
     await request(apps)
-    while status(apps).restore_test.is_requested:  # noqa: ASYNC110
-        await asyncio.sleep(1)
-    return status(apps).restore_test
+    return await until(
+        lambda: status(apps).restore_test,
+        lambda test: not test.is_requested,
+        seconds=None,
+        pause=1,
+    )
 
 
 async def scheduled(apps, cron="@yearly", **selection) -> None:

@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -49,6 +50,7 @@ from shoal.model.objects import (
 )
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
+from tests import polling
 from tests.doubles.simulated_store import SimulatedEtcd
 from tests.unit.manager.orchestration.allocator.objects import network, service, task
 
@@ -64,10 +66,7 @@ def no_secrets() -> DecryptedSecrets:
 BACK = NetworkID("back")
 
 
-async def until(condition: Callable[[], bool], seconds: float = 30.0) -> None:
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - of several parts, not one event
-            await asyncio.sleep(0.005)
+until = partial(polling.until, pause=0.005)
 
 
 class Manager:

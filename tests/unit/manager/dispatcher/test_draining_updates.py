@@ -248,7 +248,7 @@ async def test_random_faults_never_drain_early_and_always_drain_eventually(seed:
                 task in made.agents[made.found(task).node_id or ""].drained_at
                 for task in tasks[:8]
             ),
-            60,
+            seconds=60,
         )
         assert not early
         assert await made.written() <= 3 * 8 * 3  # per manager and task, plus one per move

@@ -101,6 +101,8 @@ async def test_only_agent_that_merges_peers_gets_single_peers(merges_peers):
             await made.commit(node)
             report = encode(NodeReport(addr="192.0.2.7"))
             await made.kv.txn((), (Put(describe_key(node.id).encode(), report),))
-            await until(lambda count=count: len(agent.assignments.mesh.peers) == count, 1)
+            await until(
+                lambda count=count: len(agent.assignments.mesh.peers) == count, seconds=1
+            )
         last = agent.differences[-1]
         assert (len(last.peers), last.mesh is None) == (int(merges_peers), merges_peers)

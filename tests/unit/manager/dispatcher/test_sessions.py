@@ -65,9 +65,7 @@ class Lab:
         await self.memory.wait_for(outcome.revision)
 
     async def until(self, held: bool) -> None:
-        async with asyncio.timeout(10):
-            while self.held is not held:  # noqa: ASYNC110 - the feed's doing
-                await asyncio.sleep(0.05)
+        await until(lambda: self.held is held, seconds=10, pause=0.05)
 
 
 @asynccontextmanager
@@ -81,9 +79,11 @@ async def running() -> AsyncIterator[Lab]:
         await commit.commit([Group((Create(Node(id=NODE)),))])
         group.start(lab.manager_lease.run(), name="presence")
         group.start(lab.sessions.run(), name="sessions")
-        async with asyncio.timeout(10):
-            while lab.manager_lease.lease is None or lab.memory.node(NODE) is None:  # noqa: ASYNC110
-                await asyncio.sleep(0.05)
+        await until(
+            lambda: lab.manager_lease.lease is not None and lab.memory.node(NODE) is not None,
+            seconds=10,
+            pause=0.05,
+        )
         yield lab
         group.stop()
 

@@ -16,6 +16,7 @@ from manager.store.leader_lease import ALONE_TTL
 from shoal.model import errors
 from tests.doubles.patience import FixedPatience, etcd_of_three, set_voters
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
+from tests.polling import until
 from tests.stalls import stall
 
 pytestmark = pytest.mark.looptime
@@ -64,20 +65,14 @@ async def running(
             task.cancel()
 
 
-async def within(seconds: float, condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(seconds):
-        while not condition():  # noqa: ASYNC110 - virtual time, and any state of two parties
-            await asyncio.sleep(0.01)
-
-
 async def test_one_manager_leads_and_the_other_follows(
     server: SimulatedEtcd, acting: list[tuple[str, int]]
 ) -> None:
     one, two = Manager(server, "one", acting), Manager(server, "two", acting)
     async with running(one.election, one.lead) as task:
-        await within(1, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=1, pause=0.01)
         async with running(two.election, two.lead):
-            await within(1, lambda: two.election.leader() is not None)
+            await until(lambda: two.election.leader() is not None, seconds=1, pause=0.01)
             await asyncio.sleep(60)
             epoch = one.election.epoch
             assert acting == [("one", epoch)]
@@ -87,7 +82,9 @@ async def test_one_manager_leads_and_the_other_follows(
             with pytest.raises(errors.Unavailable):
                 two.election.fence()
             task.cancel()
-            await within(0.2, lambda: [name for name, _ in acting] == ["two"])
+            await until(
+                lambda: [name for name, _ in acting] == ["two"], seconds=0.2, pause=0.01
+            )
             assert two.election.epoch > epoch
     assert server.state.range(LEADER_KEY).count == 0
 
@@ -100,7 +97,7 @@ async def test_leader_stops_before_its_lease_can_expire(
         running(one.election, one.lead),
         running(two.election, two.lead),
     ):
-        await within(1, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=1, pause=0.01)
         loser, winner = (one, two) if acting[0][0] == "one" else (two, one)
         for cut in (0.03, 0.11, 0.23):
             await handed_over(server, loser, winner, cut)
@@ -115,14 +112,16 @@ async def handed_over(
     await asyncio.sleep(cut)
     loser.store.reachable = False
     start = asyncio.get_running_loop().time()
-    await within(3, lambda: loser.election.epoch == 0)
+    await until(lambda: loser.election.epoch == 0, seconds=3, pause=0.01)
     await asyncio.sleep(0.001)
     assert loser.acting == []
     assert server.state.range(LEADER_KEY).count == 1, "the office fell vacant before it let go"
     assert 1.6 < asyncio.get_running_loop().time() - start < 2.56
-    await within(1.5, lambda: winner.election.epoch > 0)
+    await until(lambda: winner.election.epoch > 0, seconds=1.5, pause=0.01)
     loser.store.reachable = True
-    await within(1.5, lambda: loser.election.leader() == winner.election.leader())
+    await until(
+        lambda: loser.election.leader() == winner.election.leader(), seconds=1.5, pause=0.01
+    )
 
 
 async def test_restarted_leader_is_replaced_without_waiting_for_old_lease(
@@ -134,7 +133,7 @@ async def test_restarted_leader_is_replaced_without_waiting_for_old_lease(
     (key,) = server.state.range(LEADER_KEY).kvs
     one, two = Manager(server, "one", acting), Manager(server, "two", acting)
     async with running(two.election, two.lead), running(one.election, one.lead):
-        await within(0.5, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=0.5, pause=0.01)
         assert acting[0][1] > key.create_revision
         held = list(acting)
         await asyncio.sleep(5)  # the killed leader's lease expires
@@ -146,9 +145,9 @@ async def test_early_takeover_advances_the_epoch(
 ) -> None:
     one, two = Manager(server, "one", acting), Manager(server, "two", acting)
     async with running(one.election, one.lead):
-        await within(1, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=1, pause=0.01)
         async with running(two.election, two.lead):
-            await within(1, lambda: two.election.leader() is not None)
+            await until(lambda: two.election.leader() is not None, seconds=1, pause=0.01)
             fence = one.election.fence()
             observed = fence.revision
             assert not await two.election.take_over(observed - 1)
@@ -156,7 +155,7 @@ async def test_early_takeover_advances_the_epoch(
             await asyncio.sleep(2)
             one.store.reachable = False
             assert await two.election.take_over(observed)
-            await within(0.1, lambda: two.election.epoch > observed)
+            await until(lambda: two.election.epoch > observed, seconds=0.1, pause=0.01)
             refused = server.state.txn((fence,), (kv.Put(b"x", b""),))
             assert not refused.succeeded
             assert not await two.election.take_over(two.election.epoch)
@@ -168,7 +167,7 @@ async def test_unknown_outcome_of_the_campaign_is_read_back(
     one = Manager(server, "one", acting)
     server.faults.lost_answer = 0.5
     async with running(one.election, one.lead):
-        await within(30, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=30, pause=0.01)
         (key,) = server.state.range(LEADER_KEY).kvs
         assert acting == [("one", key.create_revision)]
 
@@ -185,7 +184,7 @@ async def test_leader_resigns_and_campaigns_again_when_lead_returns(
         server.client(), Candidate("one", "a"), random.Random(1), FixedPatience()
     )
     async with running(election, lead):
-        await within(5, lambda: len(epochs) == 3)
+        await until(lambda: len(epochs) == 3, seconds=5, pause=0.01)
     assert epochs == sorted(set(epochs))
 
 
@@ -207,11 +206,11 @@ async def test_followers_survive_a_loss_of_quorum(
 ) -> None:
     one = Manager(server, "one", acting)
     async with running(one.election, one.lead):
-        await within(1, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=1, pause=0.01)
         server.quorum = False
-        await within(3, lambda: not acting)
+        await until(lambda: not acting, seconds=3, pause=0.01)
         server.quorum = True
-        await within(5, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=5, pause=0.01)
 
 
 async def test_leader_survives_two_consecutive_lost_renewals(
@@ -271,10 +270,10 @@ async def test_only_voter_shortens_its_lease_before_a_learner_is_promoted(
         await asyncio.sleep(2)
         held = list(acting)
         assert (seconds(), one.election.expect_voter()) == (ALONE_TTL, False)
-        await within(2, one.election.expect_voter)
+        await until(one.election.expect_voter, seconds=2, pause=0.01)
         await asyncio.sleep(30)
         assert seconds() == one.patience.ttl
-        await within(60, lambda: seconds() == ALONE_TTL)  # nobody has joined
+        await until(lambda: seconds() == ALONE_TTL, seconds=60, pause=0.01)  # nobody has joined
         assert acting == held
 
 
@@ -288,16 +287,16 @@ async def test_lease_follows_the_number_of_voters_within_one_epoch(
     one = Manager(server, "one", acting)
     one.patience.ttl = 20
     async with running(one.election, one.lead):
-        await within(1, lambda: bool(acting))
+        await until(lambda: bool(acting), seconds=1, pause=0.01)
         held, server.faults.lost_answer = list(acting), lost_answer
         for voters, ttl in ((1, ALONE_TTL), (2, 20), (1, ALONE_TTL), (3, 20)):
             set_voters(server, voters)
             one.patience.is_sole = voters == 1
-            await within(30, lambda ttl=ttl: seconds() == ttl)
+            await until(lambda ttl=ttl: seconds() == ttl, seconds=30, pause=0.01)
             await asyncio.sleep(30)
             assert acting == held
             assert one.election.leader().candidate.is_alone == (voters == 1)
         one.store.reachable = False
-        await within(20, lambda: not acting)
+        await until(lambda: not acting, seconds=20, pause=0.01)
         assert server.state.range(LEADER_KEY).count == 1, "it stops before its lease ends"
         assert one.patience.losses == [False]

@@ -13,6 +13,7 @@ from shoal.common.random_values import SeededIds
 from shoal.model.errors import Unavailable
 from tests.doubles.patience import FixedPatience
 from tests.doubles.simulated_store import Faults, SimulatedEtcd
+from tests.polling import any_result, until
 from tests.unit.manager.store.test_election import running
 
 pytestmark = pytest.mark.looptime
@@ -23,24 +24,23 @@ def etcd() -> SimulatedEtcd:
     return SimulatedEtcd(random.Random(1), Faults(request=(1.5, 1.5)))
 
 
-async def eventually(call) -> object:
-    async with asyncio.timeout(60):
-        while True:
-            try:
-                return await call()
-            except Unavailable:
-                continue
-
-
 async def test_write_succeeds(etcd: SimulatedEtcd) -> None:
     mutations = Mutations(etcd.client(), SeededIds(1))
-    await eventually(lambda: mutations.txn((), (Put(b"key", b"value"),)))
+    await until(
+        lambda: mutations.txn((), (Put(b"key", b"value"),)),
+        any_result,
+        seconds=60,
+        ignoring=Unavailable,
+    )
     assert etcd.state.range(b"key").kvs[0].version == 1
 
 
 async def test_read_barrier_passes(etcd: SimulatedEtcd) -> None:
     barrier = ReadBarrier(etcd.client(), lambda _: asyncio.sleep(0))
-    assert await eventually(barrier.wait) == etcd.state.revision
+    assert (
+        await until(barrier.wait, any_result, seconds=60, ignoring=Unavailable)
+        == etcd.state.revision
+    )
 
 
 async def test_only_manager_is_elected(etcd: SimulatedEtcd) -> None:
