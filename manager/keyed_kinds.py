@@ -114,7 +114,7 @@ class Lifetime(Enum):
     """When a record is deleted."""
 
     OWNER = auto()
-    """When a user removes its app or node."""
+    """When a user removes its app, or its service, task, network or node no longer exists."""
     HISTORY = auto()
     """When a user removes its app, or the app has neither services nor versions left."""
     DATA = auto()
@@ -122,7 +122,7 @@ class Lifetime(Enum):
     BIND_VOLUMES = auto()
     """When a user removes its app, unless a volume of a project bind still exists."""
     CUSTOM = auto()
-    """Only the code of its feature deletes it."""
+    """Only the code of its feature deletes it: it outlives its owner, or takes more along."""
 
 
 class Kind(Struct, frozen=True):
@@ -175,19 +175,19 @@ KINDS = (
     Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewApp, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(UnfinishedRestore, Owner.APP, Lifetime.OWNER, affects_plans=False),
-    Kind(ComposeFiles, Owner.SERVICE, Lifetime.CUSTOM, prefix=service_owner("")),
-    Kind(ServiceStop, Owner.SERVICE, Lifetime.CUSTOM),
-    Kind(ServiceScale, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(ComposeFiles, Owner.SERVICE, Lifetime.OWNER, prefix=service_owner("")),
+    Kind(ServiceStop, Owner.SERVICE, Lifetime.OWNER),
+    Kind(ServiceScale, Owner.SERVICE, Lifetime.OWNER),
     Kind(OneOff, Owner.SERVICE, Lifetime.CUSTOM),
     Kind(Canary, Owner.SERVICE, Lifetime.CUSTOM),
-    Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.CUSTOM),
-    Kind(DeployerSidecar, Owner.SERVICE, Lifetime.CUSTOM),
+    Kind(PrivateRouteNames, Owner.SERVICE, Lifetime.OWNER),
+    Kind(DeployerSidecar, Owner.SERVICE, Lifetime.OWNER),
     Kind(AnonymousVolumes, Owner.SERVICE, Lifetime.CUSTOM),
-    Kind(ExposedPorts, Owner.SERVICE, Lifetime.CUSTOM),
-    Kind(TaskMoves, Owner.SERVICE, Lifetime.CUSTOM),
-    Kind(NamespaceOwners, Owner.TASK, Lifetime.CUSTOM),
+    Kind(ExposedPorts, Owner.SERVICE, Lifetime.OWNER),
+    Kind(TaskMoves, Owner.SERVICE, Lifetime.OWNER),
+    Kind(NamespaceOwners, Owner.TASK, Lifetime.OWNER),
     Kind(UnhealthyMember, Owner.TASK, Lifetime.CUSTOM),  # <app>/<task>
-    Kind(NetworkDemand, Owner.NETWORK, Lifetime.CUSTOM),
+    Kind(NetworkDemand, Owner.NETWORK, Lifetime.OWNER),
     Kind(NodeVolumes, Owner.NODE, Lifetime.OWNER),
     Kind(NodeHolder, Owner.NODE, Lifetime.OWNER),
     Kind(NodeVolumeDetails, Owner.NODE, Lifetime.OWNER),
@@ -196,8 +196,8 @@ KINDS = (
     Kind(NodeMeshReport, Owner.NODE, Lifetime.OWNER),
     Kind(NodeMachine, Owner.NODE, Lifetime.OWNER),
     Kind(NodeShutdown, Owner.NODE, Lifetime.OWNER),
-    Kind(NodeAddresses, Owner.NODE, Lifetime.CUSTOM),
-    Kind(ConstraintWaivers, Owner.NODE, Lifetime.CUSTOM),
+    Kind(NodeAddresses, Owner.NODE, Lifetime.OWNER),
+    Kind(ConstraintWaivers, Owner.NODE, Lifetime.OWNER),
     Kind(OutdatedCopy, Owner.NODE, Lifetime.CUSTOM),  # <node>/<volume>
     Kind(DiscardedCopy, Owner.NODE, Lifetime.CUSTOM),  # <node>/<uid>
     Kind(HostMountVolume, Owner.VOLUME, Lifetime.CUSTOM),
@@ -263,6 +263,10 @@ def kinds_of(owner: Owner, *lifetimes: Lifetime) -> tuple[Kind, ...]:
 
 
 APP_HISTORY = kinds_of(Owner.APP, Lifetime.HISTORY)
+OWNED = tuple(
+    kind for kind in KINDS if kind.lifetime is Lifetime.OWNER and kind.owner is not Owner.APP
+)
+"""The kinds that are keyed by an object's ID, and deleted with that object."""
 PLAN_INPUTS = tuple(kind for kind in kinds_of(Owner.APP, *Lifetime) if kind.affects_plans)
 
 

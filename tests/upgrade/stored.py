@@ -136,7 +136,7 @@ def _struct(name: str) -> Any:
 def write() -> Iterator[tuple[str, bytes]]:
     for name, kind in kinds().items():
         for variant in range(VARIANTS):
-            value = msgspec.convert(_filled(inspect.type_info(kind), variant), kind)
+            value = msgspec.convert(filled(inspect.type_info(kind), variant), kind)
             yield name, _record(value)
 
 
@@ -156,7 +156,7 @@ def _record(value: Any) -> bytes:
     return encode_object(value) if isinstance(value, StoredObject) else encode(value)
 
 
-def _filled(kind: inspect.Type, variant: int, inside: tuple[type, ...] = ()) -> Any:
+def filled(kind: inspect.Type, variant: int, inside: tuple[type, ...] = ()) -> Any:
     """Return a sample JSON value of this type; None for a recursive struct."""
     match kind:
         case inspect.StructType():
@@ -164,20 +164,20 @@ def _filled(kind: inspect.Type, variant: int, inside: tuple[type, ...] = ()) -> 
                 return None
             within = (*inside, kind.cls)
             return {
-                field.encode_name: _filled(field.type, variant, within) for field in kind.fields
+                field.encode_name: filled(field.type, variant, within) for field in kind.fields
             }
         case inspect.UnionType():
             kinds = [
                 member for member in kind.types if not isinstance(member, inspect.NoneType)
             ]
-            return _filled(kinds[variant % len(kinds)], variant, inside)
+            return filled(kinds[variant % len(kinds)], variant, inside)
         case inspect.DictType():
-            key = _filled(kind.key_type, variant, inside)
-            return {key: _filled(kind.value_type, variant, inside)}
+            key = filled(kind.key_type, variant, inside)
+            return {key: filled(kind.value_type, variant, inside)}
         case inspect.CollectionType():
-            return [_filled(kind.item_type, variant, inside)]
+            return [filled(kind.item_type, variant, inside)]
         case inspect.TupleType():
-            return [_filled(item, variant, inside) for item in kind.item_types]
+            return [filled(item, variant, inside) for item in kind.item_types]
         case inspect.EnumType():
             members = list(kind.cls)
             return members[variant % len(members)].value

@@ -23,6 +23,7 @@ from manager.orchestration.allocator.pools import (
     taken_by_others,
     unique_local,
 )
+from manager.store.keyed_changes import delete
 from manager.view import View
 from shoal.model.apps.network_demand import NetworkDemand
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
@@ -39,13 +40,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     network = view.network(NetworkID(key))
     cluster = view.cluster()
     demand = view.keyed(NetworkDemand, key)
-    done = (Delete(demand),) if demand is not None else ()
     if network is None or cluster is None or network.pending_delete:
-        return (
-            Decision(groups=(Group(done, reason="the network was removed"),))
-            if done
-            else NOTHING
-        )
+        return NOTHING
     if network.allocated:
         return _extend(view, network, cluster, demand, now) if demand is not None else NOTHING
     found = _allocate(view, network, cluster)
@@ -54,6 +50,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     number, pools = found
     changed = msgspec.structs.replace(network, vni=number, pools=pools, updated_at=now)
     subnets = ", ".join(pool.subnet for pool in pools)
+    done = delete(view, NetworkDemand, key)
     return Decision(
         groups=(Group((Update(changed), *done), reason=f"VNI {number}, {subnets}"),)
     )

@@ -2,19 +2,19 @@
 
 from collections.abc import Iterable
 
-from manager.keyed_kinds import APP_HISTORY, Lifetime, Owner, kinds_of, owners_of
+from manager.keyed_kinds import APP_HISTORY, OWNED, owners_of, records_of
 from manager.orchestration.control_loop import (
     service_rules,
 )
 from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.view import View
-from shoal.model.apps.compose_files import ComposeFiles
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Event
 from shoal.model.objects import (
     Cluster,
     Config,
     KeyedObject,
+    Network,
     Node,
     Secret,
     Service,
@@ -93,12 +93,14 @@ def changed_app(event: Event, view: View) -> Iterable[str]:
     return ()
 
 
-def file_owners(view: View) -> Iterable[str]:
-    return owners_of(view.all_keyed(ComposeFiles), kinds_of(Owner.SERVICE, *Lifetime))
+def record_owners(view: View) -> Iterable[str]:
+    """All services, tasks, networks and nodes with records, including deleted ones."""
+    return [owner for kind in OWNED for owner in owners_of(view.all_keyed(kind.record), [kind])]
 
 
-@on_change_of(Service, ComposeFiles)
-def file_owner(event: Event, view: View) -> Iterable[str]:
-    """Recheck the Compose files of all services when some are stored or a service goes."""
-    is_gone = event.after is None and isinstance(event.before, Service)
-    return file_owners(view) if is_gone or isinstance(event.after, ComposeFiles) else ()
+@on_change_of(Service, Task, Network, Node, *(kind.record for kind in OWNED))
+def record_owner(event: Event, view: View) -> Iterable[str]:
+    """Wake a deleted object that has records, and the owner of a new record."""
+    if isinstance(changed := event.object, KeyedObject):
+        return owners_of((changed,), OWNED) if event.before is None else ()
+    return (changed.id,) if event.after is None and records_of(view, OWNED, changed.id) else ()

@@ -37,9 +37,3 @@ def rebalanced(event: Event, view: View) -> Iterable[str]:
     if isinstance(changed, _OF_APPS):
         return [service.id for service in view.services_of_app(owner)]
     return service_or_tasks(event, view)
-
-
-def services_or_records(view: View) -> Iterable[str]:
-    """Return all services, also removed ones that have left a record."""
-    recorded = (record.id.partition("/")[2] for record in view.all_keyed(TaskMoves))
-    return dict.fromkeys((*all_services(view), *recorded))

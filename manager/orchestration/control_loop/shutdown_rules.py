@@ -15,11 +15,6 @@ def nodes_with_record(view: View) -> list[str]:
     return [_node_id(record.id) for record in view.all_keyed(NodeShutdown)]
 
 
-def nodes_and_records(view: View) -> Iterable[str]:
-    """Return all nodes, also those that an older manager has removed without their record."""
-    return dict.fromkeys((*(node.id for node in view.nodes()), *nodes_with_record(view)))
-
-
 @on_change_of(Node, NodeMachine, NodeShutdown)
 def machine(event: Event, view: View) -> Iterable[str]:
     """Wake a node that has a record, or reports a shutdown."""

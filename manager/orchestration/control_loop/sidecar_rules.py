@@ -1,13 +1,11 @@
 """Wake rules for services that share namespaces: a change to one wakes the others."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
-from manager.orchestration.control_loop.wake_rules import on_change_of
 from manager.sidecars import linked_services, shares_namespaces
 from manager.view import View
 from shoal.model.changes import Event
 from shoal.model.objects import Service, Task
-from shoal.model.sidecars import NamespaceOwners
 
 
 def affected_services(event: Event, view: View) -> Sequence[str]:
@@ -29,15 +27,3 @@ def _progress(stored: object) -> object:
             return stored.spec_version
         case _:
             return None
-
-
-def tasks_with_records(view: View) -> Iterable[str]:
-    """Return the IDs of the tasks that have a `NamespaceOwners` record."""
-    return [record.id.partition("/")[2] for record in view.all_keyed(NamespaceOwners)]
-
-
-@on_change_of(Task)
-def deleted_task(event: Event, view: View) -> Iterable[str]:
-    """Wake on a deleted task that still has a `NamespaceOwners` record."""
-    is_left = event.after is None and view.keyed(NamespaceOwners, event.object.id) is not None
-    return (event.object.id,) if is_left else ()

@@ -4,8 +4,8 @@ Functions with the arguments (event, view) return the keys that an event wakes; 
 (view) return all keys of a row.
 
 The order of the rows matters, because a row sees what earlier rows decided in the same pass:
-first node states, then which tasks should exist, when they start, their addresses and nodes,
-and finally cleanup.
+first the records of removed objects and node states, then which tasks should exist, when they
+start, their addresses and nodes, and finally cleanup.
 """
 
 from functools import partial
@@ -28,7 +28,6 @@ from manager.orchestration.control_loop import (
     replication_rules,
     service_rules,
     shutdown_rules,
-    sidecar_rules,
     volume_rules,
 )
 from manager.orchestration.control_loop.failing_keys import (
@@ -49,13 +48,13 @@ from manager.orchestration.orchestrator import (
     job_modes,
     node_health,
     one_off_tasks,
+    owned_records,
     replicated_mode,
     restart,
     rolling_update,
     scale_records,
     service_removal,
     shutdowns,
-    sidecar_pairs,
     spec_journal,
     stalled_starts,
     standby,
@@ -79,6 +78,12 @@ from manager.orchestration.scheduler import (
 
 TABLE: tuple[Row, ...] = (
     Row(
+        "owned records",
+        cleanup_rules.record_owner,
+        cleanup_rules.record_owners,
+        owned_records.decide,
+    ),
+    Row(
         "node health",
         service_rules.any_node_change,
         service_rules.all_nodes,
@@ -88,7 +93,7 @@ TABLE: tuple[Row, ...] = (
     Row(
         "shutdowns",
         shutdown_rules.machine,
-        shutdown_rules.nodes_and_records,
+        service_rules.all_nodes,
         shutdowns.follow_machine,
     ),
     Row(
@@ -279,7 +284,7 @@ TABLE: tuple[Row, ...] = (
     Row(
         "rebalance",
         rebalance_rules.rebalanced,
-        rebalance_rules.services_or_records,
+        service_rules.all_services,
         rebalance.decide,
         UPDATE_MESSAGE,
     ),
@@ -291,22 +296,10 @@ TABLE: tuple[Row, ...] = (
         UPDATE_MESSAGE,
     ),
     Row(
-        "sidecar records",
-        sidecar_rules.deleted_task,
-        sidecar_rules.tasks_with_records,
-        sidecar_pairs.decide,
-    ),
-    Row(
         "removed apps",
         cleanup_rules.changed_app,
         cleanup_rules.all_apps,
         task_reaper.removed_app,
-    ),
-    Row(
-        "compose files",
-        cleanup_rules.file_owner,
-        cleanup_rules.file_owners,
-        task_reaper.unowned_files,
     ),
     Row(
         "replaced payloads",

@@ -18,9 +18,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Delete the record of a service that is not autoscaled, or adapt it to a new spec."""
     del ids
     record, service = view.keyed(ServiceScale, key), view.service(ServiceID(key))
-    if record is None:
+    if record is None or service is None:
         return NOTHING
-    if service is None or active_scale_settings(service.spec) is None:
+    if active_scale_settings(service.spec) is None:
         return Decision(groups=(Group((Delete(record),), "it is not autoscaled any more"),))
     if not record.replicas and is_stopped(view, service):  # so that a start runs it
         return Decision(groups=(Group((Delete(record),), "it was stopped while asleep"),))

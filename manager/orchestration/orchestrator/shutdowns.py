@@ -92,9 +92,9 @@ def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
     machine = machine_of(view, NodeID(key))
     if node is not None and machine is not None and has_begun_shutdown(view, node):
         return _begin(record, node, machine.boot_id, now)
-    if record is None:
+    if record is None or node is None:
         return NOTHING
-    if node is None or node.left:
+    if node.left:
         return _deciding(Delete(record), reason="the node is gone")
     if not node.is_connected:
         since = node.lost_since or node.down_since or now

@@ -1,9 +1,4 @@
-"""Decides when a sidecar is replaced to follow its owner's new task. Pure.
-
-`decide`, keyed by task, deletes the record of a pair when the sidecar's task is deleted.
-"""
-
-from datetime import datetime
+"""Decides when a sidecar is replaced to follow its owner's new task. Pure."""
 
 from manager.sidecars import (
     is_blocked,
@@ -15,21 +10,11 @@ from manager.sidecars import (
     why_owner_is_gone,
 )
 from manager.view import View
-from shoal.model.changes import NOTHING, Decision, Delete, Group
 from shoal.model.defaults import is_job, update_rule
-from shoal.model.ids import IdSource, ServiceID, TaskID
+from shoal.model.ids import ServiceID
 from shoal.model.objects import Task
-from shoal.model.sidecars import NamespaceOwners, awaits_health_of, is_sidecar, network_owner
+from shoal.model.sidecars import awaits_health_of, is_sidecar, network_owner
 from shoal.model.states import TaskState, UpdateOrder
-
-
-def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete a sidecar task's namespace record once the task is deleted."""
-    del now, ids
-    record = view.keyed(NamespaceOwners, key)
-    if record is None or view.task(TaskID(key)) is not None:
-        return NOTHING
-    return Decision(groups=(Group((Delete(record),), "its task was deleted"),))
 
 
 def why_it_follows_owner(view: View, task: Task) -> str | None:

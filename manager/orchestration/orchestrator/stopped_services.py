@@ -22,9 +22,9 @@ REASON = "its service was stopped"
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Stop the tasks of one stopped service."""
     record, service = view.keyed(ServiceStop, key), view.service(ServiceID(key))
-    if record is None:
+    if record is None or service is None:
         return NOTHING
-    if service is None or not is_stopped(view, service):
+    if not is_stopped(view, service):
         return Decision(groups=(Group((Delete(record),), "the service was changed"),))
     groups = tuple(stop_slots(TaskMaker(view, service, now, ids), REASON))
     return Decision(groups=groups) if groups else NOTHING

@@ -4,7 +4,7 @@ The task history limit is per slot (per node for global services), also for jobs
 the slot's active task. If the restart policy has `max_attempts`, enough ended tasks are kept to
 count them. `decide` is keyed by service; `orphan_tasks`, keyed by node, marks tasks that no
 agent will report again; `replaced_secret_or_config` is keyed by the secret's or config's id,
-`removed_app` by the app's name, `unowned_files` by service.
+`removed_app` by the app's name.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,7 +16,6 @@ from manager.keyed_kinds import APP_HISTORY, records_of
 from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
 from manager.start_failures import SPARE_TRIES, start_error
 from manager.view import View
-from shoal.model.apps.compose_files import ComposeFiles, service_owner
 from shoal.model.apps.versions import ENGINE_API, AppVersion, app_of
 from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.defaults import history_limit, restart_rule, secret_and_config_ids
@@ -166,15 +165,6 @@ def removed_app(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         for versions in stacks[:-KEPT_STACKS]
     )
     return Decision(groups=groups) if groups else NOTHING
-
-
-def unowned_files(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
-    """Delete the Compose files of a service that is gone."""
-    del now, ids
-    files = view.keyed(ComposeFiles, service_owner(key))
-    if files is None or view.service(ServiceID(key)) is not None:
-        return NOTHING
-    return Decision(groups=(Group((Delete(files),), "their service was removed"),))
 
 
 def _orphaned(task: Task, why: str, now: datetime) -> Task:

@@ -40,9 +40,9 @@ def grant(view: View) -> Iterator[Change]:
 def withdraw(view: View, identity: NodeID) -> Iterator[Change]:
     """Drop the waivers of a node that are no longer needed."""
     stored, node = view.keyed(ConstraintWaivers, identity), view.node(identity)
-    if stored is None:
+    if stored is None or node is None:
         return
-    needed = _needed(view, node) if node is not None else {}
+    needed = _needed(view, node)
     left = {
         task: still
         for task, waived in stored.by_task.items()

@@ -47,7 +47,9 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     """Follow a service's last move and its nodes' shutdowns, and begin the next move."""
     del ids
     service, stored = view.service(ServiceID(key)), view.keyed(TaskMoves, key)
-    if service is None or not takes_part(view, service):
+    if service is None:
+        return NOTHING
+    if not takes_part(view, service):
         return Decision(groups=(Group((Delete(stored),), "no moves"),)) if stored else NOTHING
     moves = _ServiceMoves(view, service, stored, now)
     moves.note_shutdowns()
