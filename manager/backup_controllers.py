@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from manager.backup.cluster.scheduled_backups import ScheduledBackups
+from manager.backup.take_over import paused_place
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.view import View
 from manager.wiring import ManagerParts
@@ -90,6 +91,7 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
         cluster_backups,
         woken_by=(BackupSchedule, Cluster),
         needed_if=_has_backup_schedule,
+        pauses=paused_place,
         imports=("manager.backup.images.saving", "manager.images.transfer"),
         can_wait=True,
     ),
@@ -124,6 +126,7 @@ OF_BACKUPS: Sequence[Controller[ManagerParts]] = (
         woken_by=(BackupSchedule, VolumeSchedule, VolumeBackupRecord, DefinitionBackup),
         batch_seconds=0.2,
         needed_if=lambda view: bool(view.all_keyed(VolumeSchedule)),
+        pauses=paused_place,
         imports=("manager.backup.definitions.saving", "manager.images.transfer"),
         can_wait=True,
     ),

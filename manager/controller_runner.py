@@ -29,6 +29,7 @@ from shoal.common.aio.late_imports import import_in_thread
 from shoal.model.errors import ClusterError
 from shoal.model.ids import IdSource
 from shoal.model.objects import Object
+from shoal.model.take_over import PendingTakeOver
 
 _log = structlog.get_logger(__name__)
 
@@ -65,6 +66,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
         retry: the delays after consecutive failures. Changes do not shorten them.
         critical: an error stops the manager instead of being retried.
         needed_if: the controller is built only once this returns true.
+        pauses: no run starts while this is true; the take-over triggers one.
         imports: modules that `build` imports late, to save memory until they are needed.
     """
 
@@ -79,6 +81,7 @@ class Controller(Struct, Generic[Parts], frozen=True):
     retry: Backoff = Backoff(first=0.2, cap=30.0)
     critical: bool = False
     needed_if: Callable[[View], bool] = lambda _: True
+    pauses: Callable[[View], object] | None = None
     imports: tuple[str, ...] = ()
 
 
@@ -157,7 +160,8 @@ class ControllerRunner(Generic[Parts]):
     async def _run(self, row: Controller[Parts], term: _Term | None) -> None:
         delay = next(term.delays) if term is not None and row.can_wait else 0.0
         await asyncio.sleep(row.start_after + delay)
-        with self._memory.woken_by(*row.woken_by, only_if=row.only_if) as woken:
+        kinds = row.woken_by + ((PendingTakeOver,) if row.pauses else ())
+        with self._memory.woken_by(*kinds, only_if=row.only_if) as woken:
             async with asyncio.TaskGroup() as group:
                 jobs = Jobs(group, woken, _Failures(row, self._rng))
                 reconcile = self._guarded(row, self._context(term, jobs))
@@ -191,6 +195,8 @@ class ControllerRunner(Generic[Parts]):
 
         async def reconcile() -> float | None:
             nonlocal built
+            if row.pauses and row.pauses(self._memory):
+                return None
             if built is None:
                 if not row.needed_if(self._memory):
                     return None

@@ -306,7 +306,7 @@ def with_review_apps(view: View, granted: tuple[str, ...]) -> tuple[str, ...]:
 def awaits_take_over(view: View) -> bool:
     """Whether the cluster was created from a backup, and the old one may still be running.
 
-    Work that two clusters must not both do is paused meanwhile (`manager.backup.take_over`).
+    Work that two clusters must not both do is paused meanwhile (`manager.pauses`).
     """
     return view.keyed(PendingTakeOver, PENDING) is not None
 

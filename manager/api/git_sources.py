@@ -12,7 +12,6 @@ from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_managers
-from manager.git.branches import why_paused
 from manager.git.controller import Sources
 from manager.git.credentials import credentials_of
 from manager.git.logs import Log, stored_lines
@@ -20,6 +19,7 @@ from manager.git.requests import SourceRequests
 from manager.git.status import branch_status, existing_source, find_branch, source_status
 from manager.ingress.domain_ownership import dashboard_domain
 from manager.ingress.traefik_service import proxy_service
+from manager.pauses import why_paused
 from manager.view import manager_contacts
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.call import Call

@@ -1,8 +1,4 @@
-"""What a cluster that was created from a backup leaves to the old one. Pure.
-
-Work that two clusters must not both do asks `manager.view.awaits_take_over`, and has a line in
-`paused_work`.
-"""
+"""What a cluster that was created from a backup leaves to the old one. Pure."""
 
 from collections.abc import Sequence
 from datetime import datetime
@@ -10,19 +6,12 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.backup.storage_names import storage_name
+from manager.pauses import PAUSES
 from manager.view import View
-from shoal.model.alerts import AlertChannel
-from shoal.model.api.alerts import ChannelKind
 from shoal.model.backup import SCHEDULED, BackupSchedule, Destination
 from shoal.model.changes import Change, Update
-from shoal.model.defaults import is_periodic
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import first_names, utc_text
-from shoal.model.git.sources import GitSource
-from shoal.model.ingress.dns_records import DnsZone
-from shoal.model.ingress.floating_ip import FloatingIP
-from shoal.model.ingress.settings import SETTINGS
-from shoal.model.reboots import RebootSchedule
 from shoal.model.take_over import (
     PENDING,
     TAKE_OVER_COMMAND,
@@ -65,24 +54,14 @@ def paused_place(view: View) -> Destination | None:
 
 def paused_work(view: View, *, names_place: bool = True) -> list[str]:
     """Name what is paused in a cluster that awaits the take-over."""
-    place = paused_place(view)
-    jobs = [s.spec.name for s in view.services() if is_periodic(s.spec)]
-    beats = [c.name for c in view.all_keyed(AlertChannel) if c.kind == ChannelKind.HEARTBEAT]
-    work = [*_named("cron job", jobs), *_named("heartbeat", beats)]
-    if floating := view.keyed(FloatingIP, SETTINGS):
-        work.append(f"the floating IP {floating.address}")
-    if view.all_keyed(RebootSchedule):
-        work.append("scheduled reboots")
-    work += _named("DNS zone", [zone.name for zone in view.all_keyed(DnsZone)])
-    work += _named("git source", [source.app for source in view.all_keyed(GitSource)])
+    place, work = paused_place(view), list[str]()
+    for row in PAUSES:
+        if names := sorted(map(row.name, row.subjects(view))):
+            listed = first_names(names, _NAMES_SHOWN)
+            work.append(row.line.format(s="s" * (len(names) > 1), names=listed))
     if place is not None:
         work.insert(0, f"backups to {place.location}" if names_place else "backups")
     return work or ["cron jobs and heartbeats, of which there are none yet"]
-
-
-def _named(kind: str, names: Sequence[str]) -> list[str]:
-    listed = first_names(sorted(names), _NAMES_SHOWN)
-    return [f"{kind}{'s' * (len(names) > 1)} {listed}"] if names else []
 
 
 def take_over_status(view: View, warnings: Sequence[str] = ()) -> TakeOverStatus:

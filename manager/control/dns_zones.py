@@ -12,10 +12,10 @@ from manager.ingress.dns.settings import Access, check_address_url, parse_name
 from manager.ingress.dns.status import wish_for
 from manager.ingress.dns.zone_edits import OWNERS, is_within
 from manager.ingress.dns.zone_jobs import Preview, Test
-from manager.ingress.dns.zones import why_paused
+from manager.pauses import DNS_ZONES, why_paused
 from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
-from manager.view import View, awaits_take_over
+from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.dns import AddedNames, NamesRequest, Provider, RemovalRequest
 from shoal.model.changes import Change, Delete, Group
@@ -135,7 +135,7 @@ class DnsZones:
             zones = [self._zone(name) for name in names] or self._view.all_keyed(DnsZone)
             if not zones:
                 raise NotFound("no zone is connected: see `shoal dns connect --help`")
-            if not is_paused and awaits_take_over(self._view):
+            if not is_paused and DNS_ZONES.holds(self._view):
                 raise FailedPrecondition(
                     "this cluster was created from a backup, and the old one may still serve"
                     f" these names. Once it is gone, run `{TAKE_OVER_COMMAND}`"

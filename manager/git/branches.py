@@ -7,14 +7,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
-from manager.view import View, awaits_take_over
+from manager.view import View
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Change, Delete
 from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
-from shoal.model.take_over import UNTIL_TAKE_OVER
 
 UNFINISHED = (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.RETRYING)
 
@@ -28,12 +27,6 @@ class Poll(Struct, frozen=True):
     @property
     def heads(self) -> dict[str, str]:
         return self.result.heads if isinstance(self.result, Branches) else {}
-
-
-def why_paused(view: View, source: GitSource) -> str:
-    if awaits_take_over(view):
-        return UNTIL_TAKE_OVER
-    return f"paused until `shoal git sync {source.app}`" if source.is_restored else ""
 
 
 def branches_of(view: View, app: str) -> list[GitBranch]:

@@ -14,12 +14,13 @@ from manager.agents.git_jobs import RunGitJob
 from manager.control.operations import Operations
 from manager.controller_runner import Context
 from manager.git.attempts import Progress, own_rollout
-from manager.git.branches import Poll, why_paused
+from manager.git.branches import Poll
 from manager.git.credentials import remote_of
 from manager.git.decider import decide
 from manager.git.jobs import answer_of, result_of
 from manager.git.logs import Log, sealed_log, stored_lines
 from manager.git.polling import Poller
+from manager.pauses import why_paused
 from manager.store.keyed_changes import put
 from manager.stored_values import StoredValues
 from shoal.common.aio.stalls import awake_time

@@ -19,13 +19,13 @@ from manager.git.branches import (
     successor,
     unclaimed,
     wants_review,
-    why_paused,
     with_commit,
 )
 from manager.git.settings import check_branch
 from manager.git.urls import port_hint
 from manager.orchestration.orchestrator.clock_skew import is_before_correction, is_in_future
 from manager.orchestration.orchestrator.cron_jobs import next_run
+from manager.pauses import why_paused
 from manager.reviews.claims import claim, ending
 from manager.store.keyed_changes import insert
 from manager.view import View

@@ -23,10 +23,11 @@ from manager.git.jobs import answer_of
 from manager.git.settings import check_app, with_settings
 from manager.git.status import existing_source, find_branch
 from manager.git.urls import Location, parse_url, port_hint
+from manager.pauses import GIT_SOURCES
 from manager.reviews.claims import configure, settings_of
 from manager.reviews.values import ReviewValues
 from manager.store.keyed_changes import put
-from manager.view import awaits_take_over, reviews_of
+from manager.view import reviews_of
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
 from shoal.model.api.git_sources import LIVE, BranchState, SourceRequest, SyncRequest
@@ -161,7 +162,7 @@ class SourceRequests:
 
         def decide() -> tuple[Group, None]:
             source = existing_source(self._memory, app)
-            if awaits_take_over(self._memory):
+            if GIT_SOURCES.holds(self._memory):
                 raise FailedPrecondition(
                     f"the old cluster may still run, so this source is {UNTIL_TAKE_OVER}"
                 )

@@ -6,10 +6,11 @@ from datetime import datetime
 from msgspec.structs import replace
 
 from manager.apps.records.git_deploys import is_removed, obstacle
-from manager.git.branches import Poll, branches_of, successor, unclaimed, why_paused
+from manager.git.branches import Poll, branches_of, successor, unclaimed
 from manager.git.credentials import fingerprint, uses_ssh
 from manager.git.decider import claim_review, failure_of
 from manager.git.settings import NO_DOMAIN
+from manager.pauses import why_paused
 from manager.reviews.claims import settings_of
 from manager.view import View
 from shoal.model.api.git_sources import LIVE, BranchState, BranchStatus, SourceStatus

@@ -9,6 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from manager.apps.specs.member_readiness import Presences
+from manager.backup.due import seconds_until
 from manager.capabilities import has_capability
 from manager.membership.upgrade.restart_lock import RebootTurn
 from manager.reboots import schedule, turns
@@ -44,8 +45,6 @@ RETRY_SECONDS = 3.0
 LATE_ORDER_SECONDS = 60.0
 """How long a node stays marked after a queue has ended, if an order may be on its way."""
 _NEW_LEADER_SECONDS = 30.0
-_LONGEST_SLEEP = 60.0
-"""Maximum sleep, since the wall clock may change meanwhile."""
 
 SendOrder = Callable[[NodeID, str], Awaitable[None]]
 """Has a node end the boot with this ID. Raises `FailedPrecondition` if it refuses."""
@@ -94,7 +93,7 @@ class RollingReboots:
             return POLL_SECONDS
         if (planned := memory.keyed(RebootSchedule, SCHEDULE)) is None:
             return None
-        return min((planned.due_at - tools.clock.now()).total_seconds(), _LONGEST_SLEEP)
+        return seconds_until([planned.due_at], tools.clock.now())
 
     async def _step(self, queue: RollingReboot) -> bool:
         """Take one step; return whether there was one. A queue that has changed conflicts."""

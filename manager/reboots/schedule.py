@@ -5,11 +5,12 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from manager.backup.due import next_time
 from manager.orchestration.orchestrator.clock_skew import is_before_correction
-from manager.orchestration.orchestrator.cron_jobs import next_run
+from manager.pauses import REBOOTS
 from manager.reboots.requests import chosen_nodes, ended, new_queue, refusal
 from manager.store.keyed_changes import put
-from manager.view import View, awaits_take_over
+from manager.view import View
 from shoal.model.changes import Change, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.reboots import (
@@ -28,7 +29,7 @@ WINDOW = timedelta(hours=1)
 
 def why_paused(view: View) -> str:
     """Return why the schedule begins no reboot, or ""."""
-    if awaits_take_over(view):
+    if REBOOTS.holds(view):
         return f"this cluster was created from a backup; `{TAKE_OVER_COMMAND}` resumes it"
     if (schedule := view.keyed(RebootSchedule, SCHEDULE)) and schedule.is_restored:
         return f"this cluster was restored from a backup; `{schedule.command}` resumes it"
@@ -44,7 +45,7 @@ def due_changes(view: View, leader: NodeID, now: datetime, ids: IdSource) -> Ite
         return
     if now < schedule.due_at and not is_before_correction(schedule.updated_at, now):
         return
-    due_at = next_run(schedule.cron, now) or now + timedelta(days=365)
+    due_at = next_time(schedule.cron, now)
     yield Update(replace(schedule, due_at=due_at, updated_at=now))
     cluster, last = view.cluster(), view.keyed(RollingReboot, QUEUE)
     is_of_backup = cluster and cluster.forced_at and schedule.due_at <= cluster.forced_at

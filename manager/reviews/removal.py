@@ -19,9 +19,10 @@ from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
 from manager.controller_runner import Context
 from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
+from manager.pauses import REVIEW_EXPIRY
 from manager.replication.requests import pending_request, plan_removal
 from manager.reviews.claims import ending
-from manager.view import View, awaits_take_over
+from manager.view import View
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.engine_http.client import Client
@@ -83,7 +84,7 @@ class ReviewRemoval:
         for review in list(self._view.all_keyed(ReviewApp)):
             if review.is_ending:
                 self._context.jobs.start(review.id, partial(self._remove, review.own_name))
-            elif review.expires is None or awaits_take_over(self._view):
+            elif review.expires is None or REVIEW_EXPIRY.holds(self._view):
                 continue
             elif review.expires <= now:
                 await self._commit([ending(review, now)], "review app expired")

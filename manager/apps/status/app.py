@@ -18,11 +18,11 @@ from manager.orchestration.orchestrator.readiness import (
 from manager.orchestration.orchestrator.slots import creation_order, unreachable
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
+from manager.pauses import CRON_JOBS
 from manager.replicas import is_asleep
 from manager.serving import count_tasks, is_down, is_unhealthy
 from manager.view import (
     View,
-    awaits_take_over,
     contact_address_of,
     has_mesh,
     is_stopped,
@@ -33,14 +33,21 @@ from shoal.model.api.review_apps import ReviewStatus
 from shoal.model.apps.journal import Outcome
 from shoal.model.apps.lifecycle import is_one_off
 from shoal.model.apps.versions import short_name
-from shoal.model.defaults import image_of, ingress_ports, is_job, job_schedule, protocol_of
+from shoal.model.defaults import (
+    image_of,
+    ingress_ports,
+    is_job,
+    is_periodic,
+    job_schedule,
+    protocol_of,
+)
 from shoal.model.formats.addresses import host_and_port
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ids import NodeID
 from shoal.model.ingress.routes import urls_of
 from shoal.model.objects import Service
 from shoal.model.run_options import address_ports
-from shoal.model.shoal_labels import AT_UPDATES, LOCAL_ONLY, is_on
+from shoal.model.shoal_labels import LOCAL_ONLY, is_on
 from shoal.model.states import UpdateState
 from shoal.model.take_over import UNTIL_TAKE_OVER
 
@@ -118,7 +125,7 @@ def _state(view: View, service: Service, tasks: Readiness) -> tuple[str, str]:
     if schedule := job_schedule(service.spec):
         if tasks.crashed and not tasks.completed:
             return "failing", trouble_of(max(tasks.crashed, key=creation_order))
-        is_paused = schedule != AT_UPDATES and awaits_take_over(view)
+        is_paused = is_periodic(service.spec) and CRON_JOBS.holds(view)
         return "scheduled", f"{schedule}, {UNTIL_TAKE_OVER}" if is_paused else schedule
     return _state_of_tasks(view, service, tasks)
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from manager.backup.cluster.requested_files import noting_file
 from manager.backup.cluster.status import begun_backup, next_attempt_at
 from manager.backup.due import next_time, seconds_until
-from manager.backup.take_over import own_backups_since, paused_place
+from manager.backup.take_over import own_backups_since
 from manager.store.commit import Commit
 from manager.store.keyed_changes import put
 from manager.store.memory import Memory
@@ -61,7 +61,7 @@ class ScheduledBackups:
         await self._end_cancelled_work()
         if not self._unstored_result:
             schedule = self._memory.keyed(BackupSchedule, SCHEDULED)
-            if schedule is None or paused_place(self._memory) is not None:
+            if schedule is None:
                 return None
             now = self._clock.now()
             if (due := next_attempt_at(self._memory, schedule, now)) <= now:

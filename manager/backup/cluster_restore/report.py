@@ -2,7 +2,8 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from manager.backup.cluster_restore import anonymous_volumes, pauses
+from manager import pauses
+from manager.backup.cluster_restore import anonymous_volumes
 from manager.backup.cluster_restore.node_records import States
 from manager.backup.cluster_restore.volumes import lost_disk
 from manager.backup.images.status import needed_images, owners_of, stored_digests, without_copy

@@ -10,6 +10,7 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager import pauses
 from manager.backup.cluster.snapshot import Record, Snapshot, memory_of, write_records
 from manager.backup.cluster.verification import checked_snapshot
 from manager.backup.cluster_restore import (
@@ -18,7 +19,6 @@ from manager.backup.cluster_restore import (
     conflicts,
     mesh_members,
     node_records,
-    pauses,
     report,
     separation,
     volumes,

@@ -15,8 +15,9 @@ from manager.ingress.dns.outside import DnsOutside, access_of
 from manager.ingress.dns.status import wish_for
 from manager.ingress.dns.zone_edits import Wish
 from manager.ingress.dns.zone_jobs import Outcome, Sync
-from manager.ingress.dns.zones import managed_names, state_of, stored_addresses, why_paused
+from manager.ingress.dns.zones import managed_names, state_of, stored_addresses
 from manager.ingress.traefik_service import ingress_nodes
+from manager.pauses import why_paused
 from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
 from manager.store.memory import Memory

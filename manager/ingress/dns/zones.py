@@ -2,7 +2,8 @@
 
 from collections.abc import Iterator
 
-from manager.view import View, awaits_take_over
+from manager.pauses import why_paused
+from manager.view import View
 from shoal.model.ingress.dns_records import (
     ADDRESSES,
     DnsAddresses,
@@ -11,9 +12,6 @@ from shoal.model.ingress.dns_records import (
     DnsZoneState,
     answering_name,
 )
-from shoal.model.take_over import UNTIL_TAKE_OVER
-
-RESUME_COMMAND = "shoal dns resume"
 
 
 def state_of(view: View, zone: DnsZone) -> DnsZoneState:
@@ -24,13 +22,6 @@ def state_of(view: View, zone: DnsZone) -> DnsZoneState:
 def stored_addresses(view: View) -> DnsAddresses:
     blank = DnsAddresses(id=DnsAddresses.id_for(ADDRESSES))
     return view.keyed(DnsAddresses, ADDRESSES) or blank
-
-
-def why_paused(view: View, zone: DnsZone) -> str:
-    """Return "paused until" and the command that ends the pause; "" if there is none."""
-    if awaits_take_over(view):
-        return UNTIL_TAKE_OVER
-    return f"paused until `{RESUME_COMMAND}`" if zone.is_paused else ""
 
 
 def managed_names(view: View) -> Iterator[tuple[DnsZone, DnsName]]:

@@ -5,8 +5,9 @@ from collections.abc import Mapping, Sequence
 from manager.capabilities import has_capability
 from manager.ingress.floating_ip.service import keepalived_service
 from manager.ingress.floating_ip.status import reserved_part
+from manager.pauses import FLOATING_IP
 from manager.serving import is_down
-from manager.view import View, awaits_take_over, public_addresses_of
+from manager.view import View, public_addresses_of
 from shoal.model.capabilities import Capability
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 from shoal.model.formats.wording import first_names
@@ -29,7 +30,7 @@ _CHOOSE = "Choose a free address of the nodes' LAN, outside the router's DHCP ra
 
 def check_cluster(view: View, address: str) -> None:
     """Raise if the stored state rules the address out."""
-    if awaits_take_over(view):
+    if FLOATING_IP.holds(view):
         raise FailedPrecondition(
             "the floating IP is paused, because this cluster was created from a backup. If the"
             f" old cluster is gone, run `{TAKE_OVER_COMMAND}` first"

@@ -12,8 +12,9 @@ from manager.ingress.floating_ip.service import (
 )
 from manager.ingress.traefik_service import is_chosen
 from manager.orchestration.orchestrator.slots import creation_order
+from manager.pauses import FLOATING_IP
 from manager.serving import is_down
-from manager.view import View, awaits_take_over, floating_ip_of
+from manager.view import View, floating_ip_of
 from shoal.model.capabilities import Capability
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import (
@@ -38,7 +39,7 @@ def floating_status(view: View, reports: Mapping[NodeID, FloatingReport]) -> Flo
     if floating_ip_of(view) is None:
         return FloatingIPStatus(
             address=record.address,
-            is_paused=awaits_take_over(view),
+            is_paused=FLOATING_IP.holds(view),
             is_restored=record.is_restored,
         )
     heard = _silent_holders(view, record.address, reports)

@@ -8,7 +8,8 @@ import structlog
 
 from manager.monitoring.alerts.messages import Message, PartlyDelivered, message_of
 from manager.monitoring.alerts.rules import Tracker, settings_of
-from manager.view import View, awaits_take_over
+from manager.pauses import HEARTBEATS
+from manager.view import View
 from shoal.common.aio.backoff import Backoff
 from shoal.common.clock import Clock, monotonic
 from shoal.model.alerts import AlertChannel
@@ -50,7 +51,7 @@ class Outbox:
 
     async def beat(self) -> None:
         """Call the heartbeat URLs that are due, unless they watch the old cluster."""
-        if awaits_take_over(self._view):
+        if HEARTBEATS.holds(self._view):
             return
         now, pause = monotonic(), settings_of(self._view).heartbeat
         for channel in self._ready():

@@ -4,9 +4,9 @@ import shlex
 from collections.abc import Iterator
 
 from manager.ingress.dns.status import zone_status
-from manager.ingress.dns.zones import RESUME_COMMAND
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.view import View, awaits_take_over
+from manager.pauses import DNS_RESUME_COMMAND, DNS_ZONES
+from manager.view import View
 from shoal.model.api.dns import NameState, NameStatus, ZoneStatus
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import DNS_RESUME
@@ -16,8 +16,8 @@ _LIST = Action(label="Show the DNS records", command="shoal dns ls", link="/doma
 
 
 def dns_problems(view: View) -> Iterator[Problem]:
-    """Yield at most one problem for each zone. A pending take-over has its own."""
-    for zone in () if awaits_take_over(view) else view.all_keyed(DnsZone):
+    """Yield at most one problem for each zone."""
+    for zone in DNS_ZONES.reported(view):
         status = zone_status(view, zone)
         if problem := _paused(zone, status) if status.paused else _failing(status):
             yield problem
@@ -36,7 +36,7 @@ def _paused(zone: DnsZone, status: ZoneStatus) -> Problem | None:
         cause = "A restore has paused them, because the old cluster may still serve these names"
     resume = Action(
         label="Resume",
-        command=f"{RESUME_COMMAND} {zone.name}",
+        command=f"{DNS_RESUME_COMMAND} {zone.name}",
         request=Request(path=DNS_RESUME.path(), body={"Zones": [zone.name]}),
         confirm="If the old cluster runs, it loses its visitors." if zone.is_restored else "",
     )

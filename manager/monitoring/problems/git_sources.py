@@ -9,7 +9,8 @@ from manager.apps.records.git_deploys import is_removed
 from manager.apps.records.versions import current_specs
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.wording import capitalized, sentences
-from manager.view import View, awaits_take_over
+from manager.pauses import GIT_SOURCES
+from manager.view import View
 from shoal.model.api.git_sources import BranchState
 from shoal.model.api.problems import (
     OF_GIT,
@@ -44,7 +45,7 @@ def with_git_problems(view: View, facts: Facts, others: Sequence[Problem]) -> li
 
 
 def _of_sources(view: View, facts: Facts) -> Iterator[Problem]:
-    for source in () if awaits_take_over(view) else view.all_keyed(GitSource):
+    for source in GIT_SOURCES.reported(view):
         app, since = source.app, source.failing_since
         is_deleted = source.lacks_branch and view.keyed(GitBranch, app) is not None
         if source.is_restored:

@@ -5,6 +5,7 @@ from datetime import datetime, timedelta
 from shlex import join
 
 from manager.monitoring.problems.wording import capitalized, listed, sentences
+from manager.pauses import REBOOTS
 from manager.view import View, machine_of
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.shoal_routes import REBOOT_CANCEL
@@ -25,8 +26,9 @@ def reboot_problems(view: View, now: datetime) -> Iterator[Problem]:
     queue = view.keyed(RollingReboot, QUEUE)
     if queue is not None and queue.state is QueueState.STOPPED:
         yield _stopped(view, queue)
-    if (schedule := view.keyed(RebootSchedule, SCHEDULE)) and schedule.is_restored:
-        yield _paused(schedule)
+    yield from (
+        _paused(schedule) for schedule in REBOOTS.reported(view) if schedule.is_restored
+    )
     if queue is None or not queue.is_running:
         yield from _overdue(view, now)
 

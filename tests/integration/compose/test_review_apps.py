@@ -21,6 +21,7 @@ from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.settings import SECRET, VARIABLE
 from manager.apps.records.source_history import app_files
 from manager.apps.specs.spec_entries import container_of
+from manager.backup.take_over import paused_work
 from manager.backup.volumes.coverage import all_volumes
 from manager.control.secrets_and_configs import secret_bytes
 from manager.gateway.listener import limit_writes
@@ -452,6 +453,7 @@ async def test_review_app_expires_but_not_before_a_take_over(reviews: Reviews):
         )
         await asyncio.sleep(600)
         assert reviews.memory.services_of_app(NAME)
+        assert paused_work(reviews.memory) == [f"the expiry of review app {NAME}"]
         await manager.write(Delete(reviews.memory.keyed(PendingTakeOver, PENDING)))
         await asyncio.sleep(300)
     assert not reviews.traces()

@@ -18,6 +18,7 @@ from manager.backup.cluster.status import backup_status
 from manager.backup.settings.schedule import set_schedule, taking_over
 from manager.backup.volume_restore.restore_requests import restore_status
 from manager.backup.volumes.status import backup_status as volume_status
+from manager.controllers import CONTROLLERS
 from manager.store.commit import Commit
 from shoal.cli.backup.volume_status import check_volumes
 from shoal.cli.client.api import UnknownRoute
@@ -243,7 +244,7 @@ async def test_storage_refuses_writes_until_the_take_over_and_keeps_later_files(
         controller = ScheduledBackups(memory, commit, backups.save, clock)
         group = set_schedule(memory, wanted, manager.sealer, at(0))
         await manager.write(*group.changes, pause(at(30), at(0)))
-        assert await controller.reconcile() is None
+        assert next(row for row in CONTROLLERS if row.name == "backups").pauses(memory)
         status = backup_status(memory, clock.now())
         assert (status.overdue, status.is_due, status.error) == ("", False, "")
         source = BackupSource(destination=wanted.spec.destination, credentials=CREDENTIALS)

@@ -6,8 +6,9 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from manager import pauses
 from manager.apps.status.history import history
-from manager.backup.cluster_restore import pauses, separation
+from manager.backup.cluster_restore import separation
 from manager.backup.take_over import paused_work
 from manager.control.wait_until import wait_until
 from manager.view import is_stopped

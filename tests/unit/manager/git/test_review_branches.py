@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from manager.backup.cluster_restore import pauses
+from manager import pauses
 from manager.git.branches import Poll
 from manager.git.status import existing_source, source_status
 from manager.reviews.claims import ending

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.cluster_restore import pauses
+from manager import pauses
 from manager.backup.take_over import paused_work
 from manager.control.floating_ip import FloatingService
 from manager.ingress.dns_check import dns_check

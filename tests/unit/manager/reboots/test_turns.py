@@ -280,6 +280,13 @@ def test_restore_pauses_the_schedule_until_it_is_set_again() -> None:
     assert not schedule.why_paused(view)
 
 
+def test_restored_schedule_is_no_problem_of_its_own_before_the_take_over() -> None:
+    view = cluster(PendingTakeOver(id=PendingTakeOver.id_for(PENDING), backup_taken_at=at(0)))
+    planned = requests.new_schedule(view, RebootRequest(nodes=("w1",), cron="0 4 * * *"), at(0))
+    view.put(replace(planned, is_restored=True))
+    assert not list(reboot_problems(view, at(60)))  # its command would not resume it
+
+
 def test_reboot_that_is_needed_for_a_week_is_a_problem() -> None:
     view = cluster(machine("w1", needed="a kernel"))
     assert not list(reboot_problems(view, at(7 * DAY - 1)))

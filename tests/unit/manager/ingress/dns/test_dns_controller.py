@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
-from manager.backup.cluster_restore import pauses
+from manager import pauses
 from manager.backup.take_over import paused_work
 from manager.ingress.dns.presence import DnsPresence, dns_presence
 from manager.ingress.dns.zone_edits import Edit, RecordSet
