@@ -1,12 +1,12 @@
 """Secrets and configs inside tasks, through the stock CLI."""
 
-import os
 import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.e2e.cluster import Cluster
+from tests.e2e.leftovers import paths_under
 from tests.polling import eventually
 
 pytestmark = [pytest.mark.root, pytest.mark.e2e, pytest.mark.timeout(180)]
@@ -24,8 +24,7 @@ def container_of(cluster: Cluster, service: str, *, check: bool = True) -> str:
 
 def files(cluster: Cluster, host: str) -> list[Path]:
     run = Path(cluster.hosts[host]["docker_host"].removeprefix("unix://")).parent
-    # `glob` raises if a directory is removed during the walk.
-    return [Path(top, name) for top, _, names in os.walk(run / "payloads") for name in names]
+    return [path for path in paths_under(run / "payloads") if not path.is_dir()]
 
 
 def test_secrets_and_configs_are_in_memory_files_on_the_tasks_node(cluster: Cluster) -> None:

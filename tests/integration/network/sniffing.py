@@ -7,6 +7,8 @@ from pathlib import Path
 
 import msgspec
 
+from shoal.common.linux.process_files import process_file
+
 _ALL = 3
 _HEADERS = 14 + 20
 
@@ -70,12 +72,9 @@ def userspace_programs(prefix: str) -> set[int]:
     """Return the PIDs of `wireguard-go` for devices with this prefix."""
     found = set()
     for process in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            words = (process / "cmdline").read_bytes().split(b"\0")
-            if words[0].endswith(b"wireguard-go") and any(
-                word.startswith(prefix.encode()) for word in words
-            ):
-                found.add(int(process.name))
+        words = process_file(process.name, "cmdline").split("\0")
+        if words[0].endswith("wireguard-go") and any(word.startswith(prefix) for word in words):
+            found.add(int(process.name))
     return found
 
 

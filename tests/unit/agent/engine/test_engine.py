@@ -14,6 +14,7 @@ from agent.disk.state_files import StateFiles
 from agent.disk.tree_sizes import TreeSizes
 from agent.engine.bundle_preparation import HostFeatures
 from agent.engine.container import Container
+from agent.engine.container_update import ContainerUpdate
 from agent.engine.engine import Engine, EngineSettings
 from agent.images.image import Image, ImageConfig
 from agent.images.store import ImageStore
@@ -23,7 +24,7 @@ from agent.volumes.local_driver import Volumes
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.query import Filters
 from shoal.model.container import ContainerCreate
-from shoal.model.errors import NotFound, Unavailable
+from shoal.model.errors import Internal, InvalidArgument, NotFound, Unavailable
 from tests.containers import make_container, make_record
 
 
@@ -36,6 +37,9 @@ class Host:
     async def delete(self, container: str) -> None:
         if container == self.stuck:
             raise Unavailable("device or resource busy")
+
+    async def update(self, container: str, resources: object) -> None:
+        raise Internal("runc update failed: device or resource busy")
 
     async def detach(self, container: str) -> None:
         return
@@ -117,6 +121,18 @@ async def test_prune_continues_after_failed_removal(engine: Engine, host: Host) 
     assert [container_id[0] for container_id in deleted] == ["b", "c"]
     assert [container.record.name for container in engine.registry] == ["a"]
     assert engine.events.past()[-1].action == "prune"
+
+
+async def test_update_that_the_runtime_refuses_is_a_bad_request_and_changes_nothing(
+    engine: Engine, tmp_path: Path
+) -> None:
+    container = make_container(tmp_path, make_record("d" * 64, name="d", status="running"))
+    engine.registry.add(container)
+    before = container.record.host_config
+    with pytest.raises(InvalidArgument, match=r"Cannot update container d+: runc .* busy"):
+        await engine.update("d", ContainerUpdate(cpu_shares=5))
+    assert container.record.host_config == before
+    assert "update" not in [event.action for event in engine.events.past()]
 
 
 async def test_empty_id_filter_matches_no_container(engine: Engine) -> None:
