@@ -9,13 +9,13 @@ from manager.api.backend import Backend
 from manager.reboots import requests
 from manager.reboots.plan import reboot_plan
 from manager.reboots.status import reboot_status
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, put
 from manager.store.tables import tables_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.reboots import RebootRequest, RebootStatus
-from shoal.model.changes import Change, Delete, Group, Update
+from shoal.model.changes import Change, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.objects import Node
 from shoal.model.reboots import (
@@ -104,8 +104,7 @@ class RebootHandlers:
     @handles(shoal_routes.REBOOT_SCHEDULE_REMOVE)
     async def remove_schedule(self, call: Call) -> web.StreamResponse:
         def remove() -> tuple[Change, ...]:
-            schedule = self._view.keyed(RebootSchedule, SCHEDULE)
-            return (Delete(schedule),) if schedule is not None else ()
+            return delete(self._view, RebootSchedule, SCHEDULE)
 
         return call.json(await self._write(remove, "schedule"))
 

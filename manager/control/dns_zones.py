@@ -14,7 +14,7 @@ from manager.ingress.dns.zone_edits import OWNERS, is_within
 from manager.ingress.dns.zone_jobs import Preview, Test
 from manager.pauses import DNS_ZONES, why_paused
 from manager.store.encryption import Sealer
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, put
 from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.api.dns import AddedNames, NamesRequest, Provider, RemovalRequest
@@ -71,8 +71,7 @@ class DnsZones:
 
         def decide() -> Iterable[Change]:
             yield Delete(self._zone(name))
-            if state := self._view.keyed(DnsZoneState, name):
-                yield Delete(state)
+            yield from delete(self._view, DnsZoneState, name)
 
         await self._write(decide, "disconnect")
 

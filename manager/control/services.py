@@ -23,6 +23,7 @@ from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.sidecars import owner_cycle
 from manager.store.codec import encode
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import delete
 from manager.store.memory import Memory
 from manager.store.tables import Tables
 from manager.view import View
@@ -144,10 +145,9 @@ class Services:
                 given_for = request.spec if auth else service.spec
                 sealed = seal_registry_auth(self._sealer, service.id, text, given_for)
                 changed = msgspec.structs.replace(changed, registry_auth=sealed)
-            stop = self._memory.keyed(ServiceStop, service.id)  # even an equal spec starts it
             changes = (
                 *(storing or self._storing)(self._memory, service, changed),
-                *((Delete(stop),) if stop else ()),
+                *delete(self._memory, ServiceStop, service.id),  # even an equal spec starts it
             )
             group = Group(changes, f"service {service.spec.name} updated")
             return group, (service, changed.spec)

@@ -7,6 +7,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from manager.apps.records.history_store import read_history
+from manager.store.keyed_changes import delete
 from manager.view import View
 from shoal.model.api.git_sources import BranchState
 from shoal.model.apps.records import Commit
@@ -75,8 +76,7 @@ def with_commit(branch: GitBranch, name: str, commit: str, attempt: str) -> GitB
 
 
 def deletion(view: View, branch: GitBranch) -> tuple[Change, ...]:
-    log = view.keyed(GitLog, branch.app)
-    return (Delete(branch), Delete(log)) if log is not None else (Delete(branch),)
+    return Delete(branch), *delete(view, GitLog, branch.app)
 
 
 def successor(view: View, branch: GitBranch) -> AppVersion | None:

@@ -18,7 +18,7 @@ from manager.apps.state.failed_values import with_rollout_judged
 from manager.control.operations import Operations
 from manager.orchestration.orchestrator.spec_journal import journaled
 from manager.store.draft import Draft
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, put
 from manager.view import View
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
@@ -204,6 +204,5 @@ class RolloutWriter(ServiceWriter):
     def _updates(self, rollout: AppRollout) -> Iterator[Change]:
         if not rollout.is_running:
             rollout = replace(rollout, sealed=b"", is_held=False)
-            if (timers := self._memory.keyed(RolloutTimers, self._app)) is not None:
-                yield Delete(timers)
+            yield from delete(self._memory, RolloutTimers, self._app)
         yield Update(replace(rollout, updated_at=self._clock.now()))

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from manager.backup.storage.passphrases import is_same
 from manager.backup.storage_names import storage_name
 from manager.store.encryption import Sealer
+from manager.store.keyed_changes import delete
 from manager.view import View
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
@@ -26,8 +27,7 @@ def reading_from(view: View, origin: Origin, sealer: Sealer, now: datetime) -> I
     """
     if (schedule := view.keyed(BackupSchedule, SCHEDULED)) is None:
         return
-    if (failure := view.keyed(ImageRestoreFailure, SCHEDULED)) is not None:
-        yield Delete(failure)
+    yield from delete(view, ImageRestoreFailure, SCHEDULED)
     changed = replace(schedule, error="", due_at=now, updated_at=now)
     if origin.source is None and not origin.passphrase:
         yield Update(changed)

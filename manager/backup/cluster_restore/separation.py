@@ -17,7 +17,7 @@ from manager.backup.recreation.progress import noting, progress_in
 from manager.backup.volumes.coverage import AppVolume, all_volumes, is_anonymous_excluded
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.scheduler.volume_claims import shared_plugins
-from manager.store.keyed_changes import insert, put
+from manager.store.keyed_changes import delete, insert, put
 from manager.view import View, adopted_volumes, is_stopped
 from shoal.model.alerts import Alert, AlertTimers
 from shoal.model.api.volume_transfer import VolumeHold
@@ -271,7 +271,7 @@ def _forget_review_branches(view: View) -> Iterator[Change]:
     for branch in view.all_keyed(GitBranch):
         if branch.is_review and not is_removed(view, branch):
             yield Delete(branch)
-            yield from map(Delete, filter(None, [view.keyed(GitLog, branch.app)]))
+            yield from delete(view, GitLog, branch.app)
 
 
 def _is_held(view: View, service: Service) -> bool:
