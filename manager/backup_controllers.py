@@ -18,8 +18,8 @@ from shoal.model.volume_backups import AppRestore, VolumeBackupRecord, VolumeSch
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
 if TYPE_CHECKING:
+    from manager.backup.images.tools import ImageTools
     from manager.backup.volumes.storages import Storages
-    from manager.images.transfer import ImageTransfer
 
 
 def _storages(m: ManagerParts) -> "Storages":
@@ -28,23 +28,25 @@ def _storages(m: ManagerParts) -> "Storages":
     return Storages(m.memory, m.sealer, m.env.open_volume_backups)
 
 
-def _node_images(m: ManagerParts) -> "ImageTransfer":
+def _image_tools(m: ManagerParts, c: Context) -> "ImageTools":
+    from manager.backup.images.tools import ImageTools
     from manager.images.transfer import ImageTransfer
 
-    return ImageTransfer(m.image_hosts, m.env.agents)
+    nodes = ImageTransfer(m.image_hosts, m.env.agents)
+    return ImageTools(m.memory, c.commit, _storages(m), nodes, m.clock)
 
 
 def cluster_backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.saving import ImageBackups
 
-    images = ImageBackups(m.memory, c.commit, _storages(m), _node_images(m), m.clock)
+    images = ImageBackups(_image_tools(m, c))
     return ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock, images).reconcile
 
 
 def image_restore(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.restore import ImageRestore
 
-    return ImageRestore(m.memory, c.commit, _storages(m), _node_images(m), m.clock).reconcile
+    return ImageRestore(_image_tools(m, c)).reconcile
 
 
 def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
@@ -68,8 +70,7 @@ def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
 def definition_backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.definitions.saving import DefinitionBackups
 
-    storages, nodes = _storages(m), _node_images(m)
-    return DefinitionBackups(m.operations, c.commit, storages, nodes, m.clock).reconcile
+    return DefinitionBackups(_image_tools(m, c), m.sealer).reconcile
 
 
 def _has_backup_schedule(view: View) -> bool:

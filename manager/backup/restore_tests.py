@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backup.storage.repository import RepositoryDamaged
 from manager.backup.take_over import paused_place
-from manager.backup.volumes.catalog import saved_of_app
+from manager.backup.volumes.catalog import newest_backup
 from manager.backup.volumes.coverage import AppVolume
 from manager.backup.volumes.job_tools import MAX_MESSAGE, JobTools, failure_text
 from manager.backup.volumes.restore_test_state import (
@@ -139,9 +139,7 @@ class RestoreTests:
                 return _GONE
             repository = await repositories.open(volume.name)
             snapshots = {snapshot.id: snapshot for snapshot in await repository.snapshots()}
-            saved = saved_of_app(volume.app, volume.name, snapshots.values())
-            own = [s for s in saved if s.copy == volume.copy and not s.is_replaced_data]
-            if (newest := max(own, key=lambda s: s.taken_at, default=None)) is None:
+            if (newest := newest_backup(volume, snapshots.values())) is None:
                 return _GONE
             return await self._tools.node_jobs.test_restore(
                 volume.node_id,

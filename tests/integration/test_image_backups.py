@@ -24,6 +24,7 @@ from manager.backup.cluster.status import backup_status
 from manager.backup.images.restore import ImageRestore
 from manager.backup.images.saving import ImageBackups
 from manager.backup.images.status import verification_of
+from manager.backup.images.tools import ImageTools
 from manager.backup.settings.schedule import run_now, set_schedule
 from manager.backup.storage.places import open_guarded
 from manager.backup.storage.repositories import open_repositories
@@ -124,7 +125,9 @@ class Cluster:
         self.clock, self.work, self.place = manager.clock, work, work / "backups"
         self.storages = Storages(self.memory, manager.sealer, self.open)
         commit = Commit(manager.kv, self.memory, SystemIds())
-        self.parts = (self.memory, commit, self.storages, ImageTransfer(node, node), self.clock)
+        self.tools = ImageTools(
+            self.memory, commit, self.storages, ImageTransfer(node, node), self.clock
+        )
         self.restored_at = None
         files = BackupFiles(manager.kv, b"k" * 32, CLUSTER, self.clock)
         self.backups = ScheduledBackups(
@@ -132,7 +135,7 @@ class Cluster:
             commit,
             lambda schedule, _: files.save(schedule, self.restored_at),
             self.clock,
-            ImageBackups(*self.parts),
+            ImageBackups(self.tools),
         )
 
     def open(self, source, mark="", cluster=CLUSTER):
@@ -171,7 +174,7 @@ class Cluster:
         return status.images
 
     async def recover(self) -> None:
-        await ImageRestore(*self.parts).reconcile()
+        await ImageRestore(self.tools).reconcile()
 
     def count(self, pattern: str) -> int:
         return len(list(self.place.glob(pattern)))

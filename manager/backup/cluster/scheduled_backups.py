@@ -38,12 +38,7 @@ class ScheduledBackups:
     """
 
     def __init__(
-        self,
-        memory: Memory,
-        commit: Commit,
-        save: Save,
-        clock: Clock,
-        images: "ImageBackups | None" = None,
+        self, memory: Memory, commit: Commit, save: Save, clock: Clock, images: "ImageBackups"
     ) -> None:
         self._memory = memory
         self._commit = commit
@@ -65,15 +60,13 @@ class ScheduledBackups:
                 return None
             now = self._clock.now()
             if (due := next_attempt_at(self._memory, schedule, now)) <= now:
-                if self._images is not None:
-                    await self._images.store()
+                await self._images.store()
             elif not await self._has_caught_up_on_images():
                 return seconds_until([due], now)
             if self._memory.keyed(BackupSchedule, SCHEDULED) != schedule:
                 return 0.0  # it has changed during the upload of images
             self._unstored_result = await self._attempt(schedule)
-        if self._images is not None:
-            await self._images.write_result()
+        await self._images.write_result()
         await self._commit.write([Group(self._unstored_result, "scheduled backup")])
         self._unstored_result = ()
         return 0.0
@@ -89,8 +82,6 @@ class ScheduledBackups:
 
     async def _has_caught_up_on_images(self) -> bool:
         """Retry images that have failed. Only a success is worth a backup that records it."""
-        if self._images is None:
-            return False
         await self._images.write_result()
         return self._images.is_retry_due() and await self._images.store()
 
@@ -102,8 +93,7 @@ class ScheduledBackups:
             _log.warning("scheduled backup failed", reason=str(error))
             return (Update(replace(schedule, updated_at=self._clock.now(), error=str(error))),)
         _log.info("backup taken", location=location)
-        if self._images is not None:
-            await self._images.clean_up()
+        await self._images.clean_up()
         now = self._clock.now()
         due = next_time(schedule.spec.cron, now)
         return (

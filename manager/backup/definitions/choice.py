@@ -5,11 +5,11 @@ from collections.abc import Mapping, Sequence
 from msgspec import Struct
 
 from manager.backup.definitions.catalog import of_app, valid_at, volume_names
-from manager.backup.definitions.volume_snapshots import read_saved
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.storage.repositories import Repositories
 from manager.backup.storage.repository import WrongPassphrase
 from manager.backup.volumes.catalog import Saved, newest_of_each, up_to
+from manager.backup.volumes.storages import read_saved
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.api.volume_backups import app_command

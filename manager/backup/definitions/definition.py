@@ -74,6 +74,10 @@ class DefinedVolume(Struct, frozen=True, kw_only=True):
     is_excluded: bool = False
     is_replicated: bool = False
 
+    @property
+    def path(self) -> str:
+        return self.mount.partition(":")[2]
+
 
 class AppDefinition(Struct, frozen=True, kw_only=True):
     """It has only objects that belong to the app. External ones are just named by the specs.

@@ -28,20 +28,17 @@ from manager.backup.definitions.status import (
     record_of,
     valid_since,
 )
-from manager.backup.definitions.volume_snapshots import read_saved
 from manager.backup.due import UPKEEP, due_at, seconds_until
-from manager.backup.images.nodes import NodeImages
 from manager.backup.images.status import LONGEST, MAX_HOURS, images_of, verification_of
+from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
 from manager.backup.storage.repositories import Repositories
 from manager.backup.volumes.job_tools import failure_text
 from manager.backup.volumes.status import Schedule, schedule_of
-from manager.backup.volumes.storages import Storages
-from manager.control.operations import Operations
-from manager.store.commit import Commit
+from manager.backup.volumes.storages import read_saved
+from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
 from shoal.common.backup.restic import Snapshot
-from shoal.common.clock import Clock
 from shoal.model.app_definitions import DefinitionBackup
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
@@ -55,24 +52,14 @@ _TRUSTED_FOR = timedelta(minutes=10)
 class DefinitionBackups:
     """Reads all due apps before any upload, and then stores those that have changed."""
 
-    def __init__(
-        self,
-        operations: Operations,
-        commit: Commit,
-        storages: Storages,
-        nodes: NodeImages,
-        clock: Clock,
-    ) -> None:
-        self._view = operations.memory
-        self._sealer = operations.sealer
-        self._commit = commit
-        self._storages = storages
-        self._clock = clock
-        self._nodes = nodes
+    def __init__(self, tools: ImageTools, sealer: Sealer) -> None:
+        self._tools = tools
+        self._view = tools.memory
+        self._sealer = sealer
         self._found: dict[str, tuple[tuple[object, ...], datetime]] = {}
 
     async def reconcile(self) -> float | None:
-        view, now = self._view, self._clock.now()
+        view, now = self._view, self._tools.clock.now()
         if (schedule := schedule_of(view)) is None:
             return None
         apps = [app for app in covered_apps(view) if not is_being_restored(view, app)]
@@ -120,7 +107,7 @@ class DefinitionBackups:
         """Change an app's record, unless the app is gone."""
         while self._view.services_of_app(app):
             changes = (put(self._view, change(record_of(self._view, app))),)
-            outcome = await self._commit.write([Group(changes, "definition backed up")])
+            outcome = await self._tools.commit.write([Group(changes, "definition backed up")])
             if not outcome.conflicts:
                 return
 
@@ -131,7 +118,7 @@ class DefinitionBackups:
         errors, left = dict[str, str](), dict(definitions)
         try:
             async with (
-                self._storages.open(None) as repositories,
+                self._tools.storages.open(None) as repositories,
                 (repository := repositories.images()).lock,
                 asyncio.timeout(LONGEST.total_seconds()),
             ):
@@ -161,19 +148,21 @@ class DefinitionBackups:
         app, known = definition.app, {digest for s in images for digest in digests_in(s)}
         own, on_nodes, lost = dict[str, str](), dict[str, str](), list[str]()
         for image in {i.digest: i for s in definition.specs for i in images_of(s)}.values():
-            is_made_here = await self._nodes.is_made_here(image.name)
+            is_made_here = await self._tools.nodes.is_made_here(image.name)
             if is_made_here:
                 own[image.digest] = on_nodes[image.digest] = image.name
             elif is_made_here is None and (image.is_from_deploy or image.digest in known):
                 own[image.digest] = image.name
                 lost += [] if image.digest in known else [image.name.partition("@")[0]]
         if on_nodes and newest_with(of_app(images, app), on_nodes) is None:
-            async with aclosing(self._nodes.archive(list(on_nodes.values()))) as archive:
+            async with aclosing(self._tools.nodes.archive(list(on_nodes.values()))) as archive:
                 await repository.add(app, on_nodes.values(), archive)
         digest = digest_of(definition, own)
         if not earlier or earlier[-1].tags.get("content") != digest:
             if earlier and since <= earlier[-1].time:
-                since = max(self._clock.now(), earlier[-1].time + timedelta(microseconds=1))
+                since = max(
+                    self._tools.clock.now(), earlier[-1].time + timedelta(microseconds=1)
+                )
             tags = definition_tags(definition, digest)
             await repository.add_definition(app, since, own.values(), encoded(definition), tags)
             _log.info("definition backed up", app=app)
@@ -185,7 +174,7 @@ class DefinitionBackups:
 
     async def _thin(self, schedule: Schedule, apps: Sequence[str]) -> None:
         """Delete the definitions that no backup of a volume belongs to, once a day."""
-        now, covered = self._clock.now(), covered_apps(self._view)
+        now, covered = self._tools.clock.now(), covered_apps(self._view)
         records = [record_of(self._view, app) for app in apps if app in covered]
         due = [
             r.app for r in records if due_at(UPKEEP, r.thinned_at or r.created_at, now) <= now
@@ -195,7 +184,7 @@ class DefinitionBackups:
             return  # an old definition may be the only intact one
         try:
             async with (
-                self._storages.open(None) as repositories,
+                self._tools.storages.open(None) as repositories,
                 (repository := repositories.images()).lock,
             ):
                 stored, _ = await repository.contents()

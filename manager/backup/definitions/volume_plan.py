@@ -65,7 +65,7 @@ def plan_volumes(
         entry, name = snapshots[volume.name, volume.copy], volume.name
         if volume.is_anonymous:
             name = recreated_name(ids.new(), entry.snapshot)
-            anonymous[volume.services[0]][_path(volume)] = name
+            anonymous[volume.services[0]][volume.path] = name
         target = replace(unused_volume(view, app, name), name=volume.name, copy=volume.copy)
         groups[entry.node].append((entry, target))
     draft = _with_services(view, definition, anonymous)
@@ -92,10 +92,6 @@ def _obstacle(
         restore = app_command("restore", app, ("--volume", volume.name))
         return f"has a copy for each node, which only `{restore}` restores, after the deploy"
     return ""
-
-
-def _path(volume: DefinedVolume) -> str:
-    return volume.mount.partition(":")[2]
 
 
 def _with_services(
@@ -159,7 +155,7 @@ def restored_paths(
             )
         if wanted.is_anonymous:
             paths = found.get(service := wanted.services[0])
-            names = {**(paths.names if paths else {}), _path(wanted): volume.volume}
+            names = {**(paths.names if paths else {}), wanted.path: volume.volume}
             found[service] = RestoredPaths(
                 node_id=volume.node_id, hostname=volume.hostname, names=names
             )

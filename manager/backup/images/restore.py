@@ -7,18 +7,15 @@ from datetime import datetime, timedelta
 
 import structlog
 
-from manager.backup.images.nodes import NodeImages
 from manager.backup.images.second_tries import second_tries
 from manager.backup.images.status import NeededImage, needed_images, stored_digests
 from manager.backup.images.to_node import load_images
+from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, newest_with
-from manager.backup.volumes.storages import Storages
-from manager.store.commit import Commit
 from manager.store.keyed_changes import delete, edit
-from manager.store.memory import Memory
 from shoal.common.aio.stalls import awake_time
 from shoal.common.backup.restic import Snapshot
-from shoal.common.clock import Clock, monotonic
+from shoal.common.clock import monotonic
 from shoal.model.backup import SCHEDULED, BackupSchedule
 from shoal.model.errors import ClusterError
 from shoal.model.image_backups import ImageRestoreFailure
@@ -39,19 +36,9 @@ _LATE_REJECTIONS, _REJECTION_SECONDS = timedelta(minutes=5), 2.0
 class ImageRestore:
     """Loads a lost image on one node; the others get it from there."""
 
-    def __init__(
-        self,
-        memory: Memory,
-        commit: Commit,
-        storages: Storages,
-        nodes: NodeImages,
-        clock: Clock,
-    ) -> None:
-        self._memory = memory
-        self._commit = commit
-        self._storages = storages
-        self._nodes = nodes
-        self._clock = clock
+    def __init__(self, tools: ImageTools) -> None:
+        self._tools = tools
+        self._memory = tools.memory
         self._checked: tuple[object, ...] = ()
         self._next_check = 0.0
         self._fetched_at: dict[str, datetime] = {}
@@ -80,18 +67,18 @@ class ImageRestore:
         """Restart the slots that lacked a fetched image; return whether more may follow."""
         if not self._fetched_at:
             return False
-        await self._commit.write(list(second_tries(self._memory, self._fetched_at)))
-        if max(self._fetched_at.values()) + _LATE_REJECTIONS < self._clock.now():
+        await self._tools.commit.write(list(second_tries(self._memory, self._fetched_at)))
+        if max(self._fetched_at.values()) + _LATE_REJECTIONS < self._tools.clock.now():
             self._fetched_at.clear()
         return True
 
     async def _recover(self, images: Sequence[NeededImage]) -> dict[str, str]:
         """Load the images that no node has; return the errors by app."""
         lost = await self._lost(images)
-        if not lost or (source := self._storages.scheduled()) is None:
+        if not lost or (source := self._tools.storages.scheduled()) is None:
             return {}
         try:
-            async with self._storages.open(source) as repositories:
+            async with self._tools.storages.open(source) as repositories:
                 return await self._fetch_all(repositories.images(), lost)
         except ClusterError as error:
             return {image.owner: str(error) for image in lost}
@@ -105,14 +92,14 @@ class ImageRestore:
 
         async def is_lost(image: NeededImage) -> bool:
             async with turns:
-                return not await self._nodes.is_on_a_node(image.name)
+                return not await self._tools.nodes.is_on_a_node(image.name)
 
         while True:
             asked_at = monotonic()
             async with asyncio.TaskGroup() as group:
                 asked = [(image, group.create_task(is_lost(image))) for image in images]
             images = [image for image, task in asked if task.result()]
-            is_unsure = bool(images) and self._nodes.has_slow_node(asked_at)
+            is_unsure = bool(images) and self._tools.nodes.has_slow_node(asked_at)
             if not is_unsure or awake_time() >= patience_ends:
                 return images
             await asyncio.sleep(_FIRST_RETRY_SECONDS)
@@ -135,9 +122,14 @@ class ImageRestore:
         async def fetch(snapshot: Snapshot, images: Sequence[NeededImage]) -> None:
             try:
                 async with turns:
-                    await self._fetch(repository, snapshot, images)
+                    names = [image.name for image in images]
+                    await load_images(self._tools.nodes, repository, snapshot, names)
             except ClusterError as error:
                 failures.update((image.owner, str(error)) for image in images)
+                return
+            for image in images:
+                self._fetched_at[image.digest] = self._tools.clock.now()
+                _log.info("image restored from the backups", image=image.name)
 
         async with asyncio.TaskGroup() as group:
             for snapshot in snapshots:
@@ -145,20 +137,12 @@ class ImageRestore:
                     group.create_task(fetch(snapshot, wanted[snapshot.id]), name="load images")
         return dict(sorted(failures.items()))
 
-    async def _fetch(
-        self, repository: ImageRepository, snapshot: Snapshot, images: Sequence[NeededImage]
-    ) -> None:
-        await load_images(self._nodes, repository, snapshot, [image.name for image in images])
-        for image in images:
-            self._fetched_at[image.digest] = self._clock.now()
-            _log.info("image restored from the backups", image=image.name)
-
     async def _record(self, failures: dict[str, str]) -> None:
-        view, now = self._memory, self._clock.now()
+        view, now = self._memory, self._tools.clock.now()
         apps, error = tuple(sorted(failures)), next(iter(failures.values()), "")
         changes = (
             edit(view, ImageRestoreFailure, SCHEDULED, now, apps=apps, error=error)
             if failures
             else delete(view, ImageRestoreFailure, SCHEDULED)
         )
-        await self._commit.write_each("image recovery", changes)
+        await self._tools.commit.write_each("image recovery", changes)

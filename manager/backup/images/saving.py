@@ -9,7 +9,6 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.due import IMAGES, due_at
-from manager.backup.images.nodes import NodeImages
 from manager.backup.images.status import (
     LONGEST,
     MAX_HOURS,
@@ -20,14 +19,11 @@ from manager.backup.images.status import (
     owners_of,
     without_copy,
 )
+from manager.backup.images.tools import ImageTools
 from manager.backup.images.verification import ImageVerifier
 from manager.backup.storage.image_repository import ImageRepository, digests_in, newest_with
-from manager.backup.volumes.storages import Storages
-from manager.store.commit import Commit
 from manager.store.keyed_changes import put
-from manager.store.memory import Memory
 from shoal.common.backup.restic import Snapshot, is_installed
-from shoal.common.clock import Clock
 from shoal.model.backup import SCHEDULED
 from shoal.model.changes import Group
 from shoal.model.errors import ClusterError, Conflict
@@ -43,24 +39,14 @@ _PASSES = 3
 class ImageBackups:
     """Keeps the images that no registry has at the schedule's destination."""
 
-    def __init__(
-        self,
-        memory: Memory,
-        commit: Commit,
-        storages: Storages,
-        nodes: NodeImages,
-        clock: Clock,
-    ) -> None:
-        self._memory = memory
-        self._commit = commit
-        self._storages = storages
-        self._nodes = nodes
-        self._clock = clock
-        self._verifier = ImageVerifier(memory, commit, storages, clock)
+    def __init__(self, tools: ImageTools) -> None:
+        self._tools = tools
+        self._memory = tools.memory
+        self._verifier = ImageVerifier(tools)
         self._unwritten: ImageBackup | None = None
 
     def is_retry_due(self) -> bool:
-        record, now = image_backup_of(self._memory), self._clock.now()
+        record, now = image_backup_of(self._memory), self._tools.clock.now()
         return bool(record.error) and due_at(IMAGES, record.updated_at, now, failures=1) <= now
 
     async def store(self) -> bool:
@@ -94,12 +80,12 @@ class ImageBackups:
         """Verify the repository, and then delete the images that no kept backup needs."""
         if not await self._verifier.verify():  # an old image may be the only intact one
             return
-        source = self._storages.scheduled()
+        source = self._tools.storages.scheduled()
         if source is None or self._memory.keyed(ImageBackup, SCHEDULED) is None:
             return
         try:
             async with (
-                self._storages.open(source) as repositories,
+                self._tools.storages.open(source) as repositories,
                 asyncio.timeout(_LOCK_WAIT.total_seconds()) as waiting,
                 (repository := repositories.images()).lock,
             ):
@@ -118,11 +104,18 @@ class ImageBackups:
         wanted = {image.digest for image in (*own, *without_copy(self._memory, absent))}
         stored = set(before.stored) & {image.digest for image in (*own, *absent)}
         wanted |= stored
-        source, lacks_restic = self._storages.scheduled(), bool(wanted) and not is_installed()
+        source, lacks_restic = (
+            self._tools.storages.scheduled(),
+            bool(wanted) and not is_installed(),
+        )
         if source is not None and (wanted or before.stored) and is_installed():
             try:
-                async with self._storages.open(source) as repositories:
-                    stored = await self._in_turn(repositories.images(), own, absent, errors)
+                async with self._tools.storages.open(source) as repositories:
+                    # The backups of definitions may be uploading the same images.
+                    if (repository := repositories.images()).lock.locked():
+                        await self._announce_delay()
+                    async with repository.lock:
+                        stored = await self._complete(repository, own, absent, errors)
             except ClusterError as error:
                 errors.append(str(error))
             if not errors and (lost := owners_of(absent, wanted - stored)):
@@ -145,7 +138,7 @@ class ImageBackups:
         answers: dict[str, bool | None] = {}
         for image in {image.digest: image for image in needed}.values():
             try:
-                answers[image.digest] = await self._nodes.is_made_here(image.name)
+                answers[image.digest] = await self._tools.nodes.is_made_here(image.name)
             except ClusterError as error:
                 answers[image.digest] = None
                 errors.append(f"{image.owner}: {error}")
@@ -153,19 +146,6 @@ class ImageBackups:
             [image for image in needed if answers[image.digest]],
             [image for image in needed if answers[image.digest] is None],
         )
-
-    async def _in_turn(
-        self,
-        repository: ImageRepository,
-        own: Sequence[NeededImage],
-        absent: Sequence[NeededImage],
-        errors: list[str],
-    ) -> set[str]:
-        """Wait for the backups of definitions, which may be uploading the same images."""
-        if repository.lock.locked():
-            await self._announce_delay()
-        async with repository.lock:
-            return await self._complete(repository, own, absent, errors)
 
     async def _complete(
         self,
@@ -186,7 +166,9 @@ class ImageBackups:
         digests = {image.digest for image in (*own, *absent)}
         others = digests.difference(*map(digests_in, used))
         used += [found for digest in others if (found := newest_with(snapshots, [digest]))]
-        await repository.note_needed({snapshot.id for snapshot in used}, self._clock.now())
+        await repository.note_needed(
+            {snapshot.id for snapshot in used}, self._tools.clock.now()
+        )
         return digests & {digest for snapshot in used for digest in digests_in(snapshot)}
 
     async def _add(
@@ -198,7 +180,7 @@ class ImageBackups:
     ) -> None:
         names = list({image.digest: image.name for image in images}.values())
         try:
-            async with aclosing(self._nodes.archive(names)) as archive:
+            async with aclosing(self._tools.nodes.archive(names)) as archive:
                 await repository.add(app, names, archive)
         except ClusterError as error:
             errors.append(f"{app or 'services without an app'}: {error}")
@@ -206,13 +188,13 @@ class ImageBackups:
             _log.info("images backed up", app=app, images=len(names))
 
     async def _announce_delay(self) -> None:
-        record, until = image_backup_of(self._memory), self._clock.now() + LONGEST
+        record, until = image_backup_of(self._memory), self._tools.clock.now() + LONGEST
         with suppress(ClusterError):
             await self._write(replace(record, busy_until=until))
 
     async def _write(self, record: ImageBackup) -> None:
-        change = put(self._memory, replace(record, updated_at=self._clock.now()))
-        if (await self._commit.write([Group((change,), "images backed up")])).conflicts:
+        change = put(self._memory, replace(record, updated_at=self._tools.clock.now()))
+        if (await self._tools.commit.write([Group((change,), "images backed up")])).conflicts:
             raise Conflict("the record of the images' backup has changed meanwhile")
 
 

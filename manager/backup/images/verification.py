@@ -8,15 +8,12 @@ import structlog
 from msgspec.structs import replace
 
 from manager.backup.images.status import LONGEST, verification_of
+from manager.backup.images.tools import ImageTools
 from manager.backup.storage.checks import Checks
 from manager.backup.storage_names import storage_name
 from manager.backup.volumes.job_tools import MAX_MESSAGE
 from manager.backup.volumes.status import unverified_for
-from manager.backup.volumes.storages import Storages
-from manager.store.commit import Commit
 from manager.store.keyed_changes import put
-from manager.store.memory import Memory
-from shoal.common.clock import Clock
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED
 from shoal.model.errors import ClusterError
@@ -28,18 +25,14 @@ _log = structlog.get_logger(__name__)
 class ImageVerifier:
     """Runs between a backup and its cleanup, because a check locks the repository."""
 
-    def __init__(
-        self, memory: Memory, commit: Commit, storages: Storages, clock: Clock
-    ) -> None:
-        self._memory = memory
-        self._commit = commit
-        self._storages = storages
-        self._clock = clock
+    def __init__(self, tools: ImageTools) -> None:
+        self._tools = tools
+        self._memory = tools.memory
 
     async def verify(self) -> bool:
         """Verify if that is due; return whether the repository is known to be intact."""
-        source, record = self._storages.scheduled(), verification_of(self._memory)
-        now = self._clock.now()
+        source, record = self._tools.storages.scheduled(), verification_of(self._memory)
+        now = self._tools.clock.now()
         if source is None or not (record or await self._has_repository(source)):
             return True
         record = record or ImageVerification(
@@ -50,20 +43,20 @@ class ImageVerifier:
         )
         if checks.is_due(now):
             await self._write(replace(record, busy_until=now + LONGEST))
-            checks = await checks.after(partial(self._check, source), self._clock)
+            checks = await checks.after(partial(self._check, source), self._tools.clock)
             await self._write(self._with(record, checks))
         return not (checks.damage or checks.unverified_since)
 
     async def _has_repository(self, source: BackupSource) -> bool:
         with suppress(ClusterError):  # storing the images reports it
-            async with self._storages.open(source) as repositories:
+            async with self._tools.storages.open(source) as repositories:
                 return await repositories.images().repository.exists()
         return False
 
     async def _check(self, source: BackupSource, turn: int) -> None:
         async with (
             asyncio.timeout(LONGEST.total_seconds()),
-            self._storages.open(source) as repositories,
+            self._tools.storages.open(source) as repositories,
             (images := repositories.images()).lock,
         ):
             if await images.repository.exists():
@@ -73,7 +66,7 @@ class ImageVerifier:
         error, since = checks.damage, checks.unverified_since
         if checks.obstacle:
             _log.warning("images not verified", reason=checks.obstacle)
-        if not error and (late := unverified_for(since, self._clock.now())):
+        if not error and (late := unverified_for(since, self._tools.clock.now())):
             error = f"{late}: {checks.obstacle}"
         return replace(
             record,
@@ -85,6 +78,6 @@ class ImageVerifier:
         )
 
     async def _write(self, record: ImageVerification) -> None:
-        change = put(self._memory, replace(record, updated_at=self._clock.now()))
+        change = put(self._memory, replace(record, updated_at=self._tools.clock.now()))
         with suppress(ClusterError):  # a full store must not repeat the cluster's backup
-            await self._commit.write_each("images verified", [change])
+            await self._tools.commit.write_each("images verified", [change])

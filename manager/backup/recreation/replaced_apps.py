@@ -96,7 +96,7 @@ def awaiting_data(
     for service in services:
         own = {v: place for v, place in places.items() if service.spec.name in v.services}
         claims |= {claim.id: claim for claim in _claims(view, record, service, own)}
-        if names := {_path(v): _anonymous_name(record, v) for v in own if v.is_anonymous}:
+        if names := {v.path: _anonymous_name(record, v) for v in own if v.is_anonymous}:
             node, hostname = next(place for v, place in own.items() if v.is_anonymous)
             key = AnonymousVolumes.id_for(service.id)
             yield put(
@@ -187,10 +187,6 @@ def _claims(
             hostname=places[volume][1],
             task_created_at=record.created_at,
         )
-
-
-def _path(volume: DefinedVolume) -> str:
-    return volume.mount.partition(":")[2]
 
 
 def _anonymous_name(record: Recreation, volume: DefinedVolume) -> str:

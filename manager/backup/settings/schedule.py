@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from manager.backup.cluster.requested_files import requesting
 from manager.backup.take_over import check_not_paused, noting_places, paused_place
-from manager.backup.volumes.selection import deselecting, requesting_all
+from manager.backup.volumes.selection import deselecting, protection_changed, requesting_all
 from manager.orchestration.orchestrator.cron_jobs import why_no_schedule
 from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
@@ -100,14 +100,10 @@ def remove_schedule(view: View) -> Group:
 
 
 def run_now(view: View, now: datetime) -> Group:
-    schedule = view.keyed(BackupSchedule, SCHEDULED)
-    if schedule is None:
+    if not (due := protection_changed(view, now)):
         raise NotFound(NO_SCHEDULE)
     check_not_paused(view)
-    due = replace(schedule, due_at=min(schedule.due_at, now), error="")
-    return Group(
-        (Update(due), requesting(view), *requesting_all(view, now)), "backup requested"
-    )
+    return Group((*due, requesting(view), *requesting_all(view, now)), "backup requested")
 
 
 def taking_over(view: View, now: datetime) -> Group:

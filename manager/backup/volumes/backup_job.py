@@ -14,8 +14,8 @@ from manager.backup.storage.repository_retention import REQUESTED, expired
 from manager.backup.volumes.catalog import (
     MEMBER_IMAGE,
     MEMBER_OF,
+    newest_backup,
     run_id,
-    saved_of_app,
     snapshot_tags,
 )
 from manager.backup.volumes.coverage import AppVolume, all_volumes
@@ -204,7 +204,7 @@ class BackupJob:
             size=done.size,
             added=done.added,
         )
-        unverified = {} if is_same_storage else {"verified_at": None, "damage": ""}
+        unverified = {"verified_at": None, "damage": "", "unverified_since": None}
         await self._end(
             begun,
             lambda: [*self._doubting(began_at, done.doubts), *self._leading(run, last)],
@@ -215,7 +215,7 @@ class BackupJob:
             is_paused=False,
             is_restored=False,
             warning="; ".join(done.warnings)[:MAX_MESSAGE],
-            **unverified,
+            **({} if is_same_storage else unverified),
         )
 
     def _run_of(self, begun: VolumeBackupRecord) -> DatabaseBackup:
@@ -254,10 +254,7 @@ class BackupJob:
         self, repository: Repository, origin: VolumeOrigin
     ) -> None:
         """Refuse to make a new, empty volume the newest backup of a lost or deleted one."""
-        volume = self._volume
-        saved = saved_of_app(volume.app, volume.name, await repository.snapshots())
-        earlier = [s for s in saved if s.copy == volume.copy and not s.is_replaced_data]
-        if (newest := max(earlier, key=lambda s: s.taken_at, default=None)) is None:
+        if (newest := newest_backup(self._volume, await repository.snapshots())) is None:
             return
         is_own = newest.cluster == self._tools.cluster_id
         if is_own and origin.created_at <= newest.taken_at:

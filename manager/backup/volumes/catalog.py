@@ -85,6 +85,12 @@ def saved_of_app(app: str, repository: str, snapshots: Iterable[Snapshot]) -> It
             )
 
 
+def newest_backup(volume: AppVolume, snapshots: Iterable[Snapshot]) -> Saved | None:
+    saved = saved_of_app(volume.app, volume.name, snapshots)
+    own = (s for s in saved if s.copy == volume.copy and not s.is_replaced_data)
+    return max(own, key=lambda s: s.taken_at, default=None)
+
+
 def up_to(snapshots: Iterable[Saved], at: datetime | None) -> list[Saved]:
     """Return the snapshots that a restore to a time may use.
 

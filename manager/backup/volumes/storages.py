@@ -1,7 +1,7 @@
 """Opens the storage of volume backups, and reads an app's snapshots from it."""
 
 import asyncio
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import AbstractAsyncContextManager
 
 import msgspec
@@ -94,6 +94,16 @@ class Storages:
         return [
             entry for name in sorted(found) for entry in saved_of_app(app, name, found[name])
         ]
+
+
+async def read_saved(
+    repositories: Repositories, app: str, volumes: Collection[str]
+) -> list[Saved]:
+    """Raise if any of the volumes' repositories exists and cannot be read."""
+    found, errors = await _read(repositories, set(await repositories.volumes()) & set(volumes))
+    if errors:
+        raise errors[min(errors)]
+    return [entry for name in sorted(found) for entry in saved_of_app(app, name, found[name])]
 
 
 async def _read(

@@ -13,14 +13,16 @@ from structlog.testing import capture_logs
 from manager.controller_runner import Context, Controller, ControllerRunner, Scope
 from manager.store.keys import LEADER_KEY
 from manager.store.kv import DeleteRange
+from manager.view import awaits_take_over
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
 from shoal.common.aio.backoff import Backoff
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import SeededIds
-from shoal.model.changes import Create, Group
+from shoal.model.changes import Create, Delete, Group
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node, Service
+from shoal.model.objects import EPOCH, Node, Service
+from shoal.model.take_over import PENDING, PendingTakeOver
 from tests.unit.manager.store.simulated_store import ManagerStore, elect, simulated_store
 
 pytestmark = pytest.mark.looptime
@@ -307,3 +309,19 @@ async def test_overloaded_leader_staggers_the_controllers_that_can_wait(
         lab.group.start(lead, name="lead")
         await asyncio.sleep(10)
         assert lab.pauses == pauses
+
+
+async def test_paused_controller_runs_only_after_the_take_over() -> None:
+    async with running() as lab:
+        identity = PendingTakeOver.id_for(PENDING)
+        pending = Create(PendingTakeOver(id=identity, backup_taken_at=EPOCH))
+        await lab.store.write_groups([Group((pending,))])
+        lab.start(idle, pauses=awaits_take_over)
+        await asyncio.sleep(1)
+        await lab.change()
+        await asyncio.sleep(60)
+        assert not lab.runs
+        stored = lab.store.memory.keyed(PendingTakeOver, PENDING)
+        await lab.store.write_groups([Group((Delete(stored),))])
+        await asyncio.sleep(1)
+        assert len(lab.runs) == 1

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from manager.api.definition_restore import DefinitionRestoreHandlers
 from manager.backup.definitions.saving import DefinitionBackups
 from manager.backup.definitions.status import definition_statuses
+from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.storage.repository import WrongPassphrase
 from manager.backup.volumes.storages import Storages
@@ -131,8 +132,10 @@ class DefinedApps:
         storages = Storages(self.memory, manager.sealer, self.place.opened)
 
         def build(context):
-            parts = (manager.operations, context.commit, storages, self.images, manager.clock)
-            return DefinitionBackups(*parts).reconcile
+            tools = ImageTools(
+                self.memory, context.commit, storages, self.images, manager.clock
+            )
+            return DefinitionBackups(tools, manager.sealer).reconcile
 
         await run_controller("definition backups", manager.kv, self.memory, build)
 

@@ -12,7 +12,8 @@ import pytest
 from manager.backup.cluster.scheduled_backups import ScheduledBackups
 from manager.backup.images.saving import ImageBackups
 from manager.backup.images.status import image_status
-from manager.backup.settings.schedule import retime, run_now, taking_over
+from manager.backup.images.tools import ImageTools
+from manager.backup.settings.schedule import retime, run_now, set_schedule, taking_over
 from manager.backup.storage.image_repository import ImageRepository
 from manager.backup.volumes.status import backup_status
 from manager.backup.volumes.storages import Storages
@@ -24,6 +25,7 @@ from tests.simulation import virtual_time
 from tests.simulation.virtual_time import run_virtually
 from tests.unit.manager.backup.backed_up_apps import MINUTE, app_with
 from tests.unit.manager.backup.defined_apps import OWN, Images, Place, defined_apps
+from tests.unit.manager.backup.test_schedule_of_backups import request
 from tests.unit.manager.backup.test_take_over import pause
 
 BACKUPS = ("cluster", "volume", "definition", "images")
@@ -84,7 +86,9 @@ class Jobs:
         save = self._counted("cluster", AsyncMock(return_value="/backups/file"))
 
         def build(context):
-            images = ImageBackups(memory, context.commit, storages, self._images, clock)
+            images = ImageBackups(
+                ImageTools(memory, context.commit, storages, self._images, clock)
+            )
             return ScheduledBackups(memory, context.commit, save, clock, images).reconcile
 
         await run_controller("backups", self.manager.kv, memory, build)
@@ -237,5 +241,23 @@ def test_missing_checks_are_reported_although_the_clock_was_ahead(check, monkeyp
             (volume,) = backup_status(jobs.memory, jobs.now()).volumes
             found = volume.message + image_status(jobs.memory).error
             assert "no verification could run for 3 days" in found
+
+    run_virtually(main())
+
+
+@pytest.mark.parametrize("check", CHECKS)
+def test_missing_checks_are_counted_anew_at_another_place(check, monkeypatch) -> None:
+    async def main() -> None:
+        async with resting_jobs(monkeypatch) as jobs:
+            jobs.failing.add(check)
+            for place in ("/backups", "/other"):
+                jobs.set_clock(timedelta(days=4))
+                moved = set_schedule(
+                    jobs.memory, request(place), jobs.manager.sealer, jobs.now()
+                )
+                await jobs.manager.write(*moved.changes)
+                assert (await jobs.within(1))[check] == 1
+            (volume,) = backup_status(jobs.memory, jobs.now()).volumes
+            assert (volume.state, image_status(jobs.memory).error) == ("ok", "")
 
     run_virtually(main())

@@ -4,6 +4,7 @@ import asyncio
 from datetime import datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -50,12 +51,20 @@ def request(location: str = "/b", cron: str = "@yearly", keep: int = 2) -> Sched
     return ScheduleRequest(spec=spec, credentials=Credentials(passphrase="open sesame"))
 
 
+def no_images() -> AsyncMock:
+    return AsyncMock(is_retry_due=lambda: False)
+
+
 async def take_backups(manager: Manager, save: Save) -> None:
     await run_controller(
         "backups",
         manager.kv,
         manager.memory,
-        lambda c: ScheduledBackups(manager.memory, c.commit, save, manager.clock).reconcile,
+        lambda c: (
+            ScheduledBackups(
+                manager.memory, c.commit, save, manager.clock, no_images()
+            ).reconcile
+        ),
     )
 
 
@@ -223,7 +232,7 @@ async def test_file_that_a_command_asked_for_stays_seven_days(tmp_path: Path) ->
             SimpleNamespace(hostname="m1"), memory, manager.kv, KEY, CLUSTER, clock
         )
         commit = Commit(manager.kv, memory, SystemIds())
-        controller = ScheduledBackups(memory, commit, backups.save, clock)
+        controller = ScheduledBackups(memory, commit, backups.save, clock, no_images())
 
         async def days_kept_after(day: int) -> list[int]:
             clock.now = lambda: at(day * 86400)

@@ -42,7 +42,7 @@ from tests.unit.manager.backup.backed_up_apps import (
     app_with,
     simulated,
 )
-from tests.unit.manager.backup.test_schedule_of_backups import KEY, request
+from tests.unit.manager.backup.test_schedule_of_backups import KEY, no_images, request
 
 
 def pause(now, taken_at=None) -> Create:
@@ -241,7 +241,7 @@ async def test_storage_refuses_writes_until_the_take_over_and_keeps_later_files(
         config = SimpleNamespace(state=str(tmp_path / "state"), hostname="m1")
         backups = Backups(config, memory, manager.kv, KEY, CLUSTER, clock)
         commit = Commit(manager.kv, memory, SystemIds())
-        controller = ScheduledBackups(memory, commit, backups.save, clock)
+        controller = ScheduledBackups(memory, commit, backups.save, clock, no_images())
         group = set_schedule(memory, wanted, manager.sealer, at(0))
         await manager.write(*group.changes, pause(at(30), at(0)))
         assert next(row for row in CONTROLLERS if row.name == "backups").pauses(memory)
