@@ -10,15 +10,10 @@ from shoal.model.apps.versions import SHOAL_DEPLOY, AppVersion
 from shoal.model.defaults import Mode, job_size, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.sidecars import is_sidecar
-from shoal.model.states import UNHEALTHY, NodeState, TaskState, UpdateState
+from shoal.model.states import NodeState, TaskState, UpdateState
+from shoal.model.stored_causes import Why, parse_cause
 
 _PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
-AT_ONCE = "replacing all tasks at once"
-"""The status message of an update that ignores `Parallelism`, and the reason of its tasks."""
-STANDS_BY = "stands by in case its successor fails"
-"""The reason of a task that such an update has replaced, but not stopped yet."""
-IMAGE_FIRST = "update; the old task stops once this one is prepared"
-"""The reason of a stop-first update's task that is created while the old task keeps running."""
 
 
 def gets_requests(view: View, task: Task) -> bool:
@@ -52,17 +47,17 @@ def is_up(task: Task) -> bool:
 
 def is_unhealthy(task: Task) -> bool:
     """Whether the task is unhealthy but keeps running, as the member of a cluster does."""
-    return task.status.err == UNHEALTHY and not task.ended
+    return parse_cause(task.status.err).kind is Why.UNHEALTHY and not task.ended
 
 
 def stands_by(task: Task) -> bool:
     """Whether the task is kept without requests until its successor has lasted."""
-    return task.reason == STANDS_BY
+    return parse_cause(task.reason).kind is Why.STANDS_BY
 
 
 def kept_predecessor(view: View, task: Task) -> Task | None:
     """Return the old task that a stop-first update keeps until this one has its images."""
-    if task.reason != IMAGE_FIRST or task.replaces is None:
+    if parse_cause(task.reason).kind is not Why.IMAGE_FIRST or task.replaces is None:
         return None
     old = view.task(task.replaces)
     return old if old is not None and old.wanted and not old.ended else None

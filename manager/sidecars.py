@@ -9,11 +9,11 @@ from collections.abc import Iterator, Sequence
 
 from manager.view import View
 from shoal.model.defaults import Mode, is_job, mode_of, replicas_of
-from shoal.model.ingress.port_readiness import closed_port_of
 from shoal.model.objects import Service, Task
 from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, NodeState, TaskState
+from shoal.model.stored_causes import CLOSED_PORTS, parse_cause
 
 
 def shares_namespaces(view: View, spec: ServiceSpec) -> bool:
@@ -136,7 +136,9 @@ def is_living(task: Task) -> bool:
 def is_healthy(task: Task) -> bool:
     """Whether the task is running, or only waits for a port that a sidecar may open."""
     state = task.status.state
-    awaits_port = state is TaskState.STARTING and closed_port_of(task.status.err) is not None
+    awaits_port = (
+        state is TaskState.STARTING and parse_cause(task.status.err).kind in CLOSED_PORTS
+    )
     return state is TaskState.RUNNING or awaits_port
 
 

@@ -15,27 +15,24 @@ from shoal.model.apps.versions import app_of
 from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.sidecars import is_sidecar
-from shoal.model.states import WILL_RETRY, TaskState
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import EXITS, Why, parse_cause
 
 SPARE_TRIES = 3
 """How many tasks of a slot may fail to start in a row before a failure counts."""
 AVOIDED_FOR = timedelta(minutes=5)
-STALLED = "its node could not start it: "
-"""Begins `Task.moves` of a task that was taken from an agent that was still trying."""
-_WHILE_STARTING = (TaskState.STARTING.api_name, WILL_RETRY)
-_OF_THE_PROGRAM = ("task: ", "dockerexec: ", "post_start")
-"""The errors of an exit, a health check and a hook."""
+_OF_THE_PROGRAM = (*EXITS, Why.STOPPED_UNHEALTHY, Why.POST_START_FAILED)
 
 
 def start_error(task: Task) -> str:
     """Return why the task's node did not start its program; "" if it did, or still may."""
-    if task.moves.startswith(STALLED):
-        return task.moves.removeprefix(STALLED)
+    if (move := parse_cause(task.moves)).kind is Why.STALLED:
+        return move.detail
     status = task.status
     never_ran = status.state is TaskState.REJECTED or (
         status.state is TaskState.FAILED
-        and status.message.startswith(_WHILE_STARTING)
-        and not status.err.startswith(_OF_THE_PROGRAM)
+        and parse_cause(status.message).kind in (Why.STARTING, Why.WILL_RETRY)
+        and parse_cause(status.err).kind not in _OF_THE_PROGRAM
         and not (status.container and status.container.pid)
     )
     return status.err if never_ran else ""

@@ -43,6 +43,7 @@ from shoal.model.objects import Node, Service, Task
 from shoal.model.reboots import ENDED_PHASES, QUEUE, RollingReboot
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.states import Availability, TaskState
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.unfinished_restores import EmptyVolume, UnfinishedRestore
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim
 
@@ -97,7 +98,7 @@ def _late(view: View, volume: str, node: NodeID, claims: list[VolumeClaim]) -> I
             TaskState.RUNNING,
             TaskState.COMPLETE,
         )
-        if task.status.err.startswith("waits for host path"):
+        if parse_cause(task.status.err).kind is Why.WAITS_FOR_PATH:
             continue  # it starts only after the user's next step
         if is_late and volume in mounted_volumes(view, task, node):
             yield task

@@ -18,6 +18,7 @@ from shoal.model.objects import EPOCH, Node, Service, Task
 from shoal.model.shoal_labels import OVERLAP, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState, UpdateOrder
+from shoal.model.stored_causes import StoredCause, Why
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
 from shoal.model.volumes.data_mounts import Storage, data_mounts, storage_of
@@ -36,11 +37,9 @@ class FormerWriter(NamedTuple):
     storage: Storage
 
     @property
-    def wait_reason(self) -> str:
-        return (
-            f"waits for task {self.task.id} of service {self.task.service_spec.name} to stop"
-            f" using {self.storage.description}"
-        )
+    def wait_reason(self) -> StoredCause:
+        service, used = self.task.service_spec.name, self.storage.description
+        return Why.WAITS_FOR_TASK(self.task.id, f"of service {service} to stop using {used}")
 
 
 def former_writer(view: View, task: Task, node: Node) -> FormerWriter | None:

@@ -40,6 +40,7 @@ from shoal.model.ids import NetworkID, ServiceID, TaskID
 from shoal.model.objects import TaskStatus
 from shoal.model.replication.records import AssignedReplication
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -261,7 +262,7 @@ class Worker:
         """Log an unexpected error, and show it in the task's status."""
         _log.error("unexpected error in a task", task=task, exc_info=error)
         now = self._clock.now()
-        sentence = f"will be tried again: internal error: {error!r}"
+        sentence = Why.WILL_RETRY(detail=f"internal error: {error!r}").text
         status = self._statuses.get(task) or state_machine.accepted(now)
         if status.message != sentence:
             self._on_status(

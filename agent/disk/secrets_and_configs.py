@@ -21,6 +21,7 @@ from shoal.model.assignment import AssignedTask, Assignments, Payload
 from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.ids import TaskID
 from shoal.model.spec.task import ReferenceFile
+from shoal.model.stored_causes import Why
 
 SECRETS = "/run/secrets"
 CONFIG_FILE = "config"
@@ -41,7 +42,6 @@ class _FileReference(msgspec.Struct, frozen=True):
     """A secret or config that a task uses as a file.
 
     Attributes:
-        name: for error messages.
         payload: returns the content, or None if no manager has sent it yet.
         target: the path in the container.
     """
@@ -103,7 +103,7 @@ class SecretsAndConfigs:
         for secret in task.container.secrets:
             if secret.file is not None:
                 yield _FileReference(
-                    f"secret {secret.secret_name}",
+                    secret.secret_name,
                     lambda key=secret.secret_id: self._secrets.get(key),  # type: ignore[misc]
                     secret.file,
                     posixpath.normpath(posixpath.join(SECRETS, secret.file.name)),
@@ -111,7 +111,7 @@ class SecretsAndConfigs:
         for config in task.container.configs:
             if config.file is not None:
                 yield _FileReference(
-                    f"config {config.config_name}",
+                    config.config_name,
                     lambda key=config.config_id: self._configs.get(key),  # type: ignore[misc]
                     config.file,
                     posixpath.normpath(posixpath.join("/", config.file.name)),
@@ -139,13 +139,13 @@ class SecretsAndConfigs:
 
 
 def _check_payload(reference: _FileReference) -> None:
-    payload = reference.payload()
+    name, payload = reference.name, reference.payload()
     if payload is None:
-        raise Unavailable(
-            f"{reference.name} has not been sent to this node yet", retry_after=1.0
-        )
+        noun = "config" if reference.is_config else "secret"
+        raise Unavailable(f"{noun} {name} has not been sent to this node yet", retry_after=1.0)
     if payload.error:
-        raise FailedPrecondition(f"{reference.name}: {payload.error}")
+        kind = Why.BAD_CONFIG if reference.is_config else Why.BAD_SECRET
+        raise FailedPrecondition(kind(name, payload.error).text)
 
 
 def mount_memory(directory: Path, *, executable: bool = False) -> None:

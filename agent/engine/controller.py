@@ -30,14 +30,7 @@ from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavaila
 from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ids import TaskID
 from shoal.model.run_options import PUBLISH
-from shoal.model.states import (
-    CHECK_FAILED,
-    ENDED_BY_SHUTDOWN,
-    ENDED_FOR_VOLUME,
-    EXIT_CODE_LOST,
-    STOPPED_UNHEALTHY,
-    UNHEALTHY,
-)
+from shoal.model.stored_causes import Why, parse_cause
 
 _SPARED_SECONDS = 0.5
 """How often an unhealthy task looks whether it is still spared. A later look could act on the
@@ -250,12 +243,13 @@ class EngineController:
         if _is_unhealthy(container):
             if not is_spared:
                 await self._stop_failed(container)
-                raise RuntimeFailure(STOPPED_UNHEALTHY)
-            report_delay(UNHEALTHY)
+                raise RuntimeFailure(Why.STOPPED_UNHEALTHY().text)
+            report_delay(Why.UNHEALTHY().text)
         elif health is None or not is_spared:
             report_delay(_delays(container))
         elif health.log:  # after a restart, the last report holds until the first check
-            report_delay(CHECK_FAILED if health.log[-1].exit_code else _delays(container))
+            has_failed = health.log[-1].exit_code
+            report_delay(Why.CHECK_FAILED().text if has_failed else _delays(container))
 
     async def _next_change(self, container: Container) -> None:
         with suppress(TimeoutError):
@@ -370,17 +364,17 @@ class EngineController:
         was_interrupted = state.exit_code or container.record.stopped_by_hand
         if was_interrupted and (reason := self._owners.why_gone(container)):
             raise OwnerEnded(reason)
-        was_stopped = state.error.endswith((ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME))
+        end = parse_cause(state.error)
+        was_stopped = end.kind in (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME)
         self._count_end(failed=bool(state.exit_code) or was_stopped)
         if was_stopped:  # a failure also with exit code 0
-            raise RuntimeFailure(f"task: {state.error}", exit_code=state.exit_code)
+            raise RuntimeFailure(Why.INTERRUPTED(inner=end).text, exit_code=state.exit_code)
         if state.exit_code:
-            reason = f"task: non-zero exit ({state.exit_code})"
-            if container.record.ran_out_of_memory:
-                reason += ": out of memory"
-            elif state.error == EXIT_CODE_LOST:
-                reason += f": {state.error}"
-            raise RuntimeFailure(reason, exit_code=state.exit_code)
+            end = Why.OUT_OF_MEMORY() if container.record.ran_out_of_memory else end
+            is_explained = end.kind in (Why.OUT_OF_MEMORY, Why.EXIT_CODE_LOST)
+            code = str(state.exit_code)
+            cause = Why.EXITED_BECAUSE(code, inner=end) if is_explained else Why.EXITED(code)
+            raise RuntimeFailure(cause.text, exit_code=state.exit_code)
 
 
 def mount_of_file(file: ProvidedFile) -> MountPoint:

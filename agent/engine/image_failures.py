@@ -9,7 +9,7 @@ from agent.images.suspects import Suspect
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.registry_auth import RegistryAuth
-from shoal.model.states import ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME, EXIT_CODE_LOST
+from shoal.model.stored_causes import ENDS_BY_HOST, parse_cause
 
 OnFailure = Callable[[Suspect], Sequence[Path]]
 """Counts a failure against an image, and returns the files that the image is known to lack."""
@@ -56,6 +56,4 @@ class ImageFailures:
 def _has_other_cause(container: Container) -> bool:
     """Whether the host has ended the container."""
     state = container.state
-    return state.oom_killed or state.error.endswith(
-        (ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME, EXIT_CODE_LOST)
-    )
+    return state.oom_killed or parse_cause(state.error).kind in ENDS_BY_HOST

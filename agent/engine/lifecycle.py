@@ -34,7 +34,7 @@ from shoal.common.aio.waiting import wait_for_event
 from shoal.common.clock import Clock, monotonic
 from shoal.model.errors import ClusterError, Conflict, NotFound, ResourceExhausted, Unavailable
 from shoal.model.formats import signals
-from shoal.model.states import ENDED_BY_SHUTDOWN, EXIT_CODE_LOST
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -305,7 +305,7 @@ class Lifecycle(TaskOwner):
             restarts=record.restart_count,
             stopped_by_hand=record.stopped_by_hand,
         )
-        error = container.interrupted_by or (EXIT_CODE_LOST if ended.lost else "")
+        error = container.interrupted_by or (Why.EXIT_CODE_LOST().text if ended.lost else "")
         container.interrupted_by = ""
         await self._starter.clean_up(container)
         container.health = ended_health(container.health)
@@ -322,7 +322,7 @@ class Lifecycle(TaskOwner):
             survived_oom=ended.survived_oom,
             finished_at=finished,
             stop=None,
-            error=ENDED_BY_SHUTDOWN if self._shutting_down else error,
+            error=Why.ENDED_BY_SHUTDOWN().text if self._shutting_down else error,
         )
         self._publish_volumes(container, "unmount")
         if ended.oom_killed and not record.state.oom_killed:  # else published already

@@ -20,6 +20,7 @@ from shoal.model.defaults import stop_grace_period
 from shoal.model.errors import ClusterError
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, Hook, parse_hooks
 from shoal.model.spec.task import TaskSpec
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 _OUTPUT_BYTES = 500
@@ -61,8 +62,9 @@ async def _run_remaining(
         return
     file, run = container.bundle / f"{flag}.json", container.state.started_at
     progress = _read(file, run)
+    failed = Why.POST_START_FAILED if flag == POST_START else Why.PRE_STOP_FAILED
     for hook in parse_hooks(task.run_options[flag])[progress.done :]:
-        name = f"{flag.replace('-', '_')} hook {progress.done + 1} ({hook.command[0]})"
+        name = f"{progress.done + 1} ({hook.command[0]})"
         try:
             exec_id, output = progress.exec_id, ""
             if exec_id not in container.execs:
@@ -74,9 +76,12 @@ async def _run_remaining(
                 progress = _Progress(run, progress.done + 1)
                 _write(file, progress)
         except (ClusterError, OSError) as error:
-            raise RuntimeFailure(f"{name} could not run: {error}") from error
+            raise RuntimeFailure(
+                failed(detail=f"{name} could not run: {error}").text
+            ) from error
         if code:
-            raise RuntimeFailure(f"{name} exited with {code}: {output}".removesuffix(": "))
+            detail = f"{name} exited with {code}: {output}".removesuffix(": ")
+            raise RuntimeFailure(failed(detail=detail).text)
 
 
 def _request(hook: Hook) -> ExecCreate:

@@ -14,12 +14,8 @@ from agent.engine.container import Container
 from agent.network.listening_sockets import Listener, tcp_listeners
 from shoal.common.clock import monotonic
 from shoal.model.assignment import RoutedPorts
-from shoal.model.ingress.port_readiness import (
-    IMAGE_PORT,
-    ClosedPort,
-    closed_port_message,
-    default_port,
-)
+from shoal.model.ingress.port_readiness import IMAGE_PORT, closed_port_message, default_port
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -31,9 +27,9 @@ _SILENT_SECONDS = 3.0
 _FURTHER_PORTS_SECONDS = 20.0
 """Timeout for the other ports once one routed port is open; a route may be unused."""
 _LIMITS = {
-    ClosedPort.NOT_LISTENING: 360.0,
-    ClosedPort.OTHER_PORT: 150.0,
-    ClosedPort.OTHER_ADDRESS: 150.0,
+    Why.NOT_LISTENING: 360.0,
+    Why.OTHER_PORT: 150.0,
+    Why.OTHER_ADDRESS: 150.0,
 }
 """Timeouts outside an update. They exceed a deploy's timeout, so that a first deploy fails."""
 _MAX_NAMED = 8
@@ -103,11 +99,9 @@ class PortWait:
         _log.warning("task runs with a closed port", container=container.id, reason=message)
         return True
 
-    def _gives_up(
-        self, cause: ClosedPort, age: float, *, in_update: bool, is_checked: bool
-    ) -> bool:
+    def _gives_up(self, cause: Why, age: float, *, in_update: bool, is_checked: bool) -> bool:
         """Whether to stop waiting for a closed port and let the task run anyway."""
-        if in_update and cause is ClosedPort.OTHER_ADDRESS:
+        if in_update and cause is Why.OTHER_ADDRESS:
             return False
         if is_checked or self._now() >= self._first_open + _FURTHER_PORTS_SECONDS:
             return True
@@ -116,11 +110,11 @@ class PortWait:
 
 def _diagnosis(
     closed: Sequence[int], listeners: Sequence[Listener]
-) -> tuple[int, ClosedPort, list[str]]:
+) -> tuple[int, Why, list[str]]:
     for port in closed:
         if own := [str(listener) for listener in listeners if listener.port == port]:
-            return port, ClosedPort.OTHER_ADDRESS, own
-    cause = ClosedPort.OTHER_PORT if listeners else ClosedPort.NOT_LISTENING
+            return port, Why.OTHER_ADDRESS, own
+    cause = Why.OTHER_PORT if listeners else Why.NOT_LISTENING
     return closed[0], cause, [str(listener) for listener in listeners]
 
 

@@ -23,7 +23,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
 from shoal.model.errors import Unavailable, first_of
-from shoal.model.states import ENDED_FOR_VOLUME
+from shoal.model.stored_causes import Why
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -94,7 +94,7 @@ class ReplicatedVolumes:
         for job in self._jobs.get(name, ()):
             if not job.expired():
                 job.reschedule(asyncio.get_running_loop().time())
-        error = f"volume {name}: {reason}; {ENDED_FOR_VOLUME}"
+        error = Why.ENDED_FOR_VOLUME(name, reason).text
         try:
             async with asyncio.TaskGroup() as group:
                 for container in self._users(name):

@@ -25,8 +25,8 @@ from shoal.model.container import ContainerCreate, HostConfig
 from shoal.model.defaults import DRAIN_FRACTION
 from shoal.model.ids import TaskID
 from shoal.model.run_options import AFTER_HEALTHY, SERVICE_MODE
-from shoal.model.sidecars import WAITS_FOR_OWNER
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 
 _MODES = ("network_mode", "pid_mode", "ipc_mode")
 _CONTAINER = "container:"
@@ -180,7 +180,7 @@ async def _any_change(containers: Iterable[Container]) -> None:
 
 
 def _waits(owner: str, why: str) -> str:
-    return f"{WAITS_FOR_OWNER}{owner}, whose namespace it shares: {why}"
+    return Why.WAITS_FOR_OWNER(owner, inner=Why.OTHER(why)).text
 
 
 def _reason(owner: Container | None) -> str:

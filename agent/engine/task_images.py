@@ -15,6 +15,7 @@ from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
 from shoal.model.formats.registry_auth import RegistryAuth
+from shoal.model.stored_causes import Why
 
 
 class ImagePuller(TrustPolicy, Protocol):
@@ -120,7 +121,7 @@ class TaskImages:
         except PermissionDenied as error:
             raise RuntimeFailure(str(error)) from error
         except ClusterError as error:
-            reason = refusal or f"No such image: {name}: {error}"
+            reason = refusal or Why.NO_IMAGE_BECAUSE(name, str(error))
             raise RuntimeFailure(str(reason)) from error
 
 

@@ -13,6 +13,7 @@ from agent.task_delays import delayed_by, report_delay
 from shoal.model.apps.versions import app_of
 from shoal.model.assignment import AssignedTask, AssignedVolumes
 from shoal.model.ids import TaskID
+from shoal.model.stored_causes import Why
 from shoal.model.task_labels import SERVICE_NAME_LABEL
 from shoal.model.volumes.locations import HostVolumes, TaskVolumes, VolumeDetails
 
@@ -83,7 +84,8 @@ async def wait_for_adopted(engine: Engine, container: Container) -> None:
     for other in list(engine.registry) if names else ():
         shared = names.intersection(_anonymous(engine, other).values())
         if other is not container and other.record.owner and shared:
-            with delayed_by(f"waits for task {other.record.owner} to stop using its volume"):
+            delay = Why.WAITS_FOR_TASK(other.record.owner, "to stop using its volume")
+            with delayed_by(delay.text):
                 while other.state.running:
                     await other.next_change()
 

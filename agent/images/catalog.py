@@ -13,6 +13,7 @@ from agent.images.image import Origin
 from agent.images.manifest import check_sha256
 from shoal.model.errors import Internal, InvalidArgument, NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.stored_causes import Why
 
 FORMAT = 1
 _MIN_PREFIX_LENGTH = 4
@@ -173,7 +174,7 @@ class Catalog:
             for record in self.visible():
                 if _has_manifest(record, f"sha256:{bare}"):
                     return record, None
-            raise NotFound(f"No such image: {text}")
+            raise NotFound(Why.NO_IMAGE(text).text)
         reference = parse_reference(text).tagged() if bare == text else None
         named = self._find_by_reference(reference) if reference is not None else None
         if named is not None:
@@ -187,8 +188,8 @@ class Catalog:
             if len(found) == 1:
                 return found[0], None
             if found:
-                raise NotFound(f"No such image: {text} (ambiguous id prefix)")
-        raise NotFound(f"No such image: {reference.familiar if reference else text}")
+                raise NotFound(Why.NO_IMAGE(f"{text} (ambiguous id prefix)").text)
+        raise NotFound(Why.NO_IMAGE(reference.familiar if reference else text).text)
 
     def _find_by_reference(self, reference: Reference) -> ImageRecord | None:
         # if both a tag and a digest are given, the digest wins

@@ -63,6 +63,7 @@ from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -129,10 +130,11 @@ class LocalImages:
     def _find_usable(self, text: str) -> tuple[ImageRecord, Reference | None]:
         record, reference = self._catalog.find(text)
         if self._images[record.id].is_damaged:
-            raise NotFound(
-                f"No such image: {text}: its configuration {self._blobs.path(record.id)} is"
-                " missing or damaged. Pull, load or build the image again"
+            why = (
+                f"its configuration {self._blobs.path(record.id)} is missing or damaged. Pull,"
+                " load or build the image again"
             )
+            raise NotFound(Why.NO_IMAGE_BECAUSE(text, why).text)
         return record, reference
 
     def list(self, *, plugins: bool = False) -> tuple[Image, ...]:
@@ -297,7 +299,7 @@ class LocalImages:
         `running` is called before a removal: force removes images of stopped containers only.
         """
         if not self.can_acquire(image_id):
-            raise NotFound(f"No such image: {image_id}")
+            raise NotFound(Why.NO_IMAGE(image_id).text)
         self._in_use.acquire(image_id, owner, running)
 
     async def release(self, owner: str) -> None:
@@ -331,7 +333,7 @@ class LocalImages:
         """Unpack an acquired image if needed; return its overlay directories, topmost first."""
         record = self._catalog.records.get(image_id)
         if record is None:
-            raise NotFound(f"No such image: {image_id}")
+            raise NotFound(Why.NO_IMAGE(image_id).text)
         return await self._content.directories(record, self._images[image_id])
 
     # -- adding ------------------------------------------------------------------------------

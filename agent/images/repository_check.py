@@ -9,6 +9,7 @@ from collections.abc import Callable
 from agent.images.image import Image
 from shoal.model.errors import NotFound
 from shoal.model.formats.image_reference import parse_reference
+from shoal.model.stored_causes import Why
 
 
 def find_in_repository(find: Callable[[str], Image], text: str) -> Image:
@@ -21,5 +22,5 @@ def find_in_repository(find: Callable[[str], Image], text: str) -> Image:
     if "@" in text and image.names:
         wanted = parse_reference(text)
         if all(parse_reference(name).name != wanted.name for name in image.names):
-            raise NotFound(f"No such image: {wanted.familiar}")
+            raise NotFound(Why.NO_IMAGE(wanted.familiar).text)
     return image

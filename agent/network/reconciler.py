@@ -51,6 +51,7 @@ from agent.network.published_ports.port_publisher import PortPublisher
 from agent.network.sysctls import has_ipv6, keep_half_closed_connections
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, NotFound
 from shoal.model.ids import NetworkID
+from shoal.model.stored_causes import Why, parse_cause
 
 _MAX_PASSES = 3
 
@@ -429,10 +430,8 @@ class NetworkReconciler:
             try:
                 reserved = self.port_publisher.reserve(binding)
             except FailedPrecondition as error:
-                raise FailedPrecondition(
-                    "driver failed programming external connectivity on endpoint"
-                    f" {container[:12]}: {error}"
-                ) from error
+                cause = Why.NOT_PUBLISHED(container[:12], inner=parse_cause(str(error)))
+                raise FailedPrecondition(cause.text) from error
             self._attached.add_port(container, reserved)
         return self.endpoint(container)
 

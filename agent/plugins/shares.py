@@ -27,8 +27,8 @@ from shoal.common.linux.mountinfo import Mount, mount_containing
 from shoal.model import state_records
 from shoal.model.api.host_problems import Remedy
 from shoal.model.errors import Conflict, NotFound, Unavailable
+from shoal.model.stored_causes import Why
 from shoal.model.volumes.data_mounts import is_data_path
-from shoal.model.volumes.shares import FORGET_COMMAND, WAITS_FOR_SHARE
 
 _POLL_SECONDS = 1.0
 _AUTOMOUNT_SECONDS = 10.0
@@ -55,7 +55,7 @@ class ShareNotMounted(Unavailable):
         super().__init__(f"share {share.point} {cause}")
         self.bound = bound
         self.share = share
-        self.delay = f"{WAITS_FOR_SHARE}{share.point}, which {cause}"
+        self.delay = Why.WAITS_FOR_SHARE(str(share.point), cause).text
 
 
 class _Finding(msgspec.Struct, frozen=True):
@@ -248,7 +248,9 @@ class Shares:
     def _cause(self, bound: BoundPath, share: Share) -> str:
         steps = [_removal(share)] if share.declared_in is not None else []
         if share.point in self._seen:
-            steps.append(f"run on its node: {FORGET_COMMAND} {quote(str(share.point))}")
+            steps.append(
+                f"run on its node: shoal volume forget-share {quote(str(share.point))}"
+            )
         return (
             f"is not mounted ({share.filesystem}), so {bound.path} would get the local disk"
             f" instead. Mount it; or, if it is gone for good, {' and '.join(steps)}"

@@ -22,14 +22,8 @@ from msgspec.structs import replace
 from agent.runtime.task_controller import ContainerState
 from shoal.model.objects import ContainerStatus, TaskStatus
 from shoal.model.spec.service import PortConfig
-from shoal.model.states import (
-    CHECK_FAILED,
-    STOPPED_UNHEALTHY,
-    UNHEALTHY,
-    WILL_RETRY,
-    TaskState,
-    is_terminal,
-)
+from shoal.model.states import TaskState, is_terminal
+from shoal.model.stored_causes import Why, parse_cause
 
 
 class Step(StrEnum):
@@ -110,7 +104,7 @@ _EFFECTS: Mapping[Step, _Effect] = {
         TaskState.PREPARING, "preparing", TaskState.READY, "prepared", TaskState.REJECTED
     ),
     Step.START: _Effect(
-        TaskState.STARTING, "starting", TaskState.RUNNING, "started", TaskState.FAILED
+        TaskState.STARTING, Why.STARTING().text, TaskState.RUNNING, "started", TaskState.FAILED
     ),
     Step.WAIT: _Effect(None, "", TaskState.COMPLETE, "finished", TaskState.FAILED),
     Step.STOP: _Effect(None, "", TaskState.SHUTDOWN, "shutdown", None),
@@ -146,11 +140,12 @@ def with_delay(status: TaskStatus, reason: str, now: datetime) -> TaskStatus:
     """Return the status with the reason for a delay, unless it has a retry error."""
     if status.state > TaskState.RUNNING or reason == status.err:
         return status
-    if status.message.startswith(WILL_RETRY):
-        if reason != UNHEALTHY:
+    kind = parse_cause(reason).kind
+    if parse_cause(status.message).kind is Why.WILL_RETRY:
+        if kind is not Why.UNHEALTHY:
             return status
         status = replace(status, message=status.state.api_name)  # the retry has succeeded
-    if (status.err, reason) == (UNHEALTHY, CHECK_FAILED):
+    if parse_cause(status.err).kind is Why.UNHEALTHY and kind is Why.CHECK_FAILED:
         return status  # a restart resets the count of failures, but only a success heals
     if status.state is TaskState.RUNNING:  # keep the timestamp: it is the start time
         return replace(status, err=reason)
@@ -172,15 +167,16 @@ def finish(status: TaskStatus, step: Step, outcome: Outcome, now: datetime) -> T
         return _with_retry(updated, outcome, now)
     if state is None or updated.state >= state:
         return updated
-    if step is Step.STOP and updated.err == UNHEALTHY:
-        return replace(updated, state=TaskState.FAILED, timestamp=now, err=STOPPED_UNHEALTHY)
+    if step is Step.STOP and parse_cause(updated.err).kind is Why.UNHEALTHY:
+        error = Why.STOPPED_UNHEALTHY().text
+        return replace(updated, state=TaskState.FAILED, timestamp=now, err=error)
     if outcome.error:
         return replace(updated, state=state, timestamp=now, err=outcome.error)
     return replace(updated, state=state, timestamp=now, message=effect.done, err="")
 
 
 def _with_retry(status: TaskStatus, outcome: Outcome, now: datetime) -> TaskStatus:
-    message = f"{WILL_RETRY}{outcome.error}"
+    message = Why.WILL_RETRY(detail=outcome.error).text
     if status.message == message or is_terminal(status.state):
         return status  # the same error again: nothing new to report
     # Set the error too, because `docker service ps` shows only that.

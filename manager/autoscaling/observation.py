@@ -13,6 +13,7 @@ from shoal.model.canary.records import Canary
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout, Phase
 from shoal.model.states import UpdateState
+from shoal.model.stored_causes import HEALTH_FAILURES, parse_cause
 from shoal.model.traffic import TaskLoad, Traffic
 
 WARM_UP_SECONDS = 30.0
@@ -61,7 +62,7 @@ def total_cpu(view: View, service: Service, traffic: Traffic) -> float | None:
 
 def _is_warm(load: TaskLoad, slot: Sequence[Task]) -> bool:
     """Whether a task's CPU use is load. Overload may kill each task by its health check."""
-    was_unhealthy = len(slot) > 1 and slot[-2].status.err.endswith("unhealthy container")
+    was_unhealthy = len(slot) > 1 and parse_cause(slot[-2].status.err).kind in HEALTH_FAILURES
     return load.age >= WARM_UP_SECONDS or was_unhealthy
 
 

@@ -1,12 +1,12 @@
 """Finds out whether the nodes have room for more replicas of a service. Pure."""
 
-from manager.apps.specs.service_watch import is_lack_of_room
 from manager.orchestration.orchestrator.global_nodes import eligible_nodes
 from manager.orchestration.orchestrator.slots import by_slot
 from manager.view import View
 from shoal.model.autoscaling.settings import MAX_REPLICAS
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import NO_ROOM, parse_cause
 
 
 def room_for_replicas(view: View, service: Service, replicas: int) -> int:
@@ -34,7 +34,7 @@ def replicas_without_room(view: View, service: Service) -> int:
 def blocks_own_update(view: View, service: Service) -> bool:
     """Whether a start-first update lacks the resources to run a new task beside an old one."""
     return any(
-        any(_is_unplaced(task) and is_lack_of_room(task.status.err) for task in slot)
+        any(_is_unplaced(task) and parse_cause(task.status.err).find(*NO_ROOM) for task in slot)
         and any(task.wanted and task.status.state is TaskState.RUNNING for task in slot)
         for slot in _slots(view, service)
     )

@@ -8,7 +8,7 @@ from msgspec import field
 from manager.ingress.traefik_service import proxy_service
 from manager.orchestration.orchestrator.slots import comparable_template
 from manager.orchestration.orchestrator.update_rules import rolls_back
-from manager.serving import AT_ONCE, gets_requests
+from manager.serving import gets_requests
 from manager.sidecars import task_with_network
 from manager.view import View
 from shoal.model.assignment import RoutedPorts
@@ -23,6 +23,7 @@ from shoal.model.ingress.traefik_options import Options
 from shoal.model.objects import Service, Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 
 _SERVER_SECONDS, _WORKER_SECONDS = 30, 3
 """How long to wait for a port of a task that publishes one, and of one that may open none."""
@@ -163,7 +164,7 @@ def routed_ports(view: View, task: Task) -> RoutedPorts | None:
 
 def _any_port(task: Task) -> RoutedPorts | None:
     """If all tasks are replaced at once, none would answer until their programs listen."""
-    if task.reason != AT_ONCE:
+    if parse_cause(task.reason).kind is not Why.AT_ONCE:
         return None
     is_server = any(protocol_of(p) == "tcp" for p in endpoint_of(task.service_spec).ports)
     return RoutedPorts(listens_within=_SERVER_SECONDS if is_server else _WORKER_SECONDS)

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from manager.membership.port_probe import Probe, probe_all
 from manager.orchestration.orchestrator.node_health import (
-    NO_RESPONSE_MESSAGE,
     awaits_probe,
     cluster_grace_period,
     in_grace_period,
@@ -28,6 +27,7 @@ from manager.view import View
 from shoal.common.clock import Clock
 from shoal.model.changes import Event, Group, Update
 from shoal.model.objects import Node
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -77,8 +77,8 @@ class RestartGrace:
     def _with_result(self, node: Node, *, has_answered: bool) -> Group:
         now = self._clock.now()
         if not has_answered:
-            changed = replace(node, message=NO_RESPONSE_MESSAGE, updated_at=now)
-            return Group((Update(changed),), reason=NO_RESPONSE_MESSAGE)
+            changed = replace(node, message=Why.NO_RESPONSE().text, updated_at=now)
+            return Group((Update(changed),), reason=changed.message)
         _log.info("node gets more time: its host answers", node=node.id)
         changed = replace(node, answered_at=now, updated_at=now)
         return Group((Update(changed),), reason="its host answers")

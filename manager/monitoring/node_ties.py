@@ -23,11 +23,11 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.shoal_labels import UNPIN_PATHS
 from shoal.model.spec.service import ServiceSpec
+from shoal.model.stored_causes import StoredCause, Why
 from shoal.model.volumes.copies_label import mount_obstacle, service_obstacle
 from shoal.model.volumes.local_volumes import volume_mounts
 
 _NAMED = 4
-_ADDRESS = "the IP address"
 _OWN_REPLICATION = "let the program replicate its data to a member on another node"
 
 
@@ -51,7 +51,7 @@ class NodeTies:
         spec = current_spec(self._view, task)
         ties = list(self._data(task, spec, node))
         if all(reasons := set(self._refusals(task).values())):
-            why = f"no other node can run it ({first_names(sorted(reasons), _NAMED)})"
+            why = f"no other node can run it ({first_names(sorted(map(str, reasons)), _NAMED)})"
             ties.append(Tie(why, _refusal_fix(reasons)))
         return ties
 
@@ -104,24 +104,27 @@ class NodeTies:
         """Return the nodes that could run the task if they had its data."""
         return [node for node, why in self._refusals(task).items() if not why]
 
-    def _refusals(self, task: Task) -> dict[NodeID, str]:
+    def _refusals(self, task: Task) -> dict[NodeID, StoredCause | None]:
         spec = current_spec(self._view, task)
         demand, rules = demand_of(spec, {}), path_rules(self._view, spec)
         filters = relevant_filters(demand)
-        lacking = {n: f"host path {r.path} is missing" for r in rules for n in r.lacking}
+        lacking = {
+            n: Why.OTHER(f"host path {r.path} is missing") for r in rules for n in r.lacking
+        }
         for other, address in missing_addresses(self._view, spec).items():
-            lacking[other] = f"{_ADDRESS} {address} of its port is missing"
+            lacking[other] = Why.NO_PORT_ADDRESS(address)
         return {
-            node.id: refusal(demand, node, self._load, filters) or lacking.get(node.id, "")
+            node.id: refusal(demand, node, self._load, filters) or lacking.get(node.id)
             for node in self._view.nodes()
             if node.id != task.node_id
         }
 
 
-def _refusal_fix(reasons: Collection[str]) -> str:
-    if any(reason.startswith(_ADDRESS) for reason in reasons):
+def _refusal_fix(reasons: Collection[StoredCause | None]) -> str:
+    kinds = {reason.kind for reason in reasons if reason}
+    if Why.NO_PORT_ADDRESS in kinds:
         return "publish the port without that address, if it may be open on every network"
-    if all(reason.startswith("constraint ") for reason in reasons):
+    if kinds <= {Why.CONSTRAINT}:
         return "allow a second node in deploy.placement.constraints"
     return "make a second node suitable"
 

@@ -20,6 +20,7 @@ from shoal.model.errors import ClusterError
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Task
+from shoal.model.stored_causes import HEALTH_FAILURES, parse_cause
 
 _log = structlog.get_logger(__name__)
 
@@ -81,7 +82,7 @@ class TaskOutputs:
 
     async def _ask(self, task: Task, node: NodeID, identity: str) -> TaskOutput:
         health, path = None, f"/containers/{identity}"
-        if not task.ended or "unhealthy" in task.status.err:
+        if not task.ended or parse_cause(task.status.err).kind in HEALTH_FAILURES:
             _, body = await agent_http.get(self._agents, node, f"{path}/json")
             health = msgspec.json.decode(body, type=_Container).state.health
         check = health.log[-1] if health and health.log else None

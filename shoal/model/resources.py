@@ -18,6 +18,7 @@ from shoal.model.spec.task import (
     Resources,
     TaskSpec,
 )
+from shoal.model.stored_causes import StoredCause, Why
 
 NOTHING_RESERVED = Resources()
 
@@ -104,12 +105,12 @@ def free_generic_resources(
     return free
 
 
-def missing_resource(wanted: Resources, free: FreeResources) -> str | None:
-    """Return why a reservation does not fit on a node, as a sentence; None if it fits."""
+def missing_resource(wanted: Resources, free: FreeResources) -> StoredCause | None:
+    """Return why a reservation does not fit on a node; None if it fits."""
     if wanted.nano_cpus > free.nano_cpus:
-        return "not enough CPU"
+        return Why.NOT_ENOUGH("CPU")
     if wanted.memory_bytes > free.memory_bytes:
-        return "not enough memory"
+        return Why.NOT_ENOUGH("memory")
     if wanted.generic_resources:
         return _claim(wanted.generic_resources, free)[1]
     return None
@@ -125,7 +126,7 @@ def claim_generic(
 
 def _claim(
     wanted: Iterable[GenericResource], free: FreeResources
-) -> tuple[list[GenericResource], str | None]:
+) -> tuple[list[GenericResource], StoredCause | None]:
     discrete = dict(free.discrete)
     named = {kind: list(names) for kind, names in free.named.items()}
     claimed: list[GenericResource] = []
@@ -139,7 +140,7 @@ def _claim(
             kind = resource.discrete_resource_spec.kind
             got = _claim_count(kind, resource.discrete_resource_spec.value, discrete, named)
         if got is None:
-            return [], f"not enough {kind}"
+            return [], Why.NOT_ENOUGH(kind)
         claimed.extend(got)
     return claimed, None
 

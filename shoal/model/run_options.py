@@ -27,6 +27,7 @@ from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer, parse_integer_in_range
 from shoal.model.formats.units import parse_size
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
+from shoal.model.stored_causes import Why
 
 PREFIX = "shoal.run."
 DOMAINNAME = "domainname"
@@ -72,7 +73,7 @@ def with_run_options(host: HostConfig, options: Mapping[str, str]) -> HostConfig
     for flag, value in options.items():
         change = _FLAGS.get(flag)
         if change is None:
-            raise InvalidArgument(f"there is no {PREFIX}{flag}: {', '.join(sorted(_FLAGS))}")
+            raise InvalidArgument(Why.UNKNOWN_RUN_OPTION(flag, ", ".join(sorted(_FLAGS))).text)
         host = change(host, value)
     return host
 

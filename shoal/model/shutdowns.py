@@ -19,23 +19,11 @@ SHUTDOWN_LIMIT = (
 )
 RETURN_TIME = timedelta(minutes=10)
 """How long a node that has shut down is expected back; then it counts as lost."""
-REBOOTING = "node is shutting down or rebooting"
-"""Why the scheduler refuses the node. A pending task's error then contains it."""
-_SHUTTING_DOWN = " is shutting down"
 
 
 def outlasts_shutdown(spec: ServiceSpec) -> bool:
     """Whether a service's grace period is longer than a host's shutdown can wait."""
     return stop_grace_period(spec.task_template).total_seconds() > MAX_STOP_CONTAINERS_SECONDS
-
-
-def shutdown_reason(node_name: str) -> str:
-    """Return why a task moves or stops, as users see it."""
-    return f"node {node_name}{_SHUTTING_DOWN}"
-
-
-def is_shutdown_reason(reason: str) -> bool:
-    return reason.startswith("node ") and reason.endswith(_SHUTTING_DOWN)
 
 
 class MachineReport(Struct, frozen=True, kw_only=True, gc=False):

@@ -13,8 +13,6 @@ from shoal.model.spec.service import ServiceSpec
 
 COMPOSE_KEYS = {NETWORK: "network_mode", "pid": "pid", "ipc": "ipc"}
 """Maps each namespace that a service can join to its Compose file key."""
-WAITS_FOR_OWNER = "waits for service "
-"""The prefix of the error of a sidecar task that has no owner to join yet."""
 _LABELS = {namespace: PREFIX + namespace for namespace in COMPOSE_KEYS}
 
 

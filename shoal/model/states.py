@@ -6,6 +6,8 @@ state is newer. A task is never reused and never moves to another node.
 
 from enum import IntEnum, StrEnum
 
+from shoal.model.stored_causes import Why
+
 
 class TaskState(IntEnum):
     """The states of a task. Values are Swarm's; the API shows the lower-case name."""
@@ -32,21 +34,7 @@ class TaskState(IntEnum):
 
 
 FIRST_TERMINAL_STATE = TaskState.COMPLETE
-
-# Error suffixes of a container or task that did not fail on its own.
-ENDED_BY_SHUTDOWN = "ended when its host was shut down"
-ENDED_FOR_VOLUME = "ended so that the volume could be unmounted"
-EXIT_CODE_LOST = "the exit code was lost"
-
-UNHEALTHY = "unhealthy container"
-"""The error of an unhealthy task that keeps running, as the member of a cluster does."""
-CHECK_FAILED = "its last health check has failed"
-"""The error of such a task while it is still healthy, because its check has retries left."""
-STOPPED_UNHEALTHY = f"dockerexec: {UNHEALTHY}"
-"""Swarm's error of a task that has failed because it was unhealthy."""
-
-WILL_RETRY = "will be tried again: "
-"""Begins the status message of a task whose agent repeats a failed step."""
+UNHEALTHY, CHECK_FAILED = Why.UNHEALTHY().text, Why.CHECK_FAILED().text
 
 
 def is_terminal(state: TaskState) -> bool:
@@ -126,8 +114,3 @@ class RestartCondition(StrEnum):
     NONE = "none"
     ON_FAILURE = "on-failure"
     ANY = "any"
-
-
-def ended_with_host(error: str) -> bool:
-    """Whether a task with this error failed only because its host, or a volume, went away."""
-    return error.endswith((ENDED_BY_SHUTDOWN, ENDED_FOR_VOLUME, EXIT_CODE_LOST))

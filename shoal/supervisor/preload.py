@@ -104,7 +104,6 @@ SHARED_MODULES = (
     "shoal.model.volumes.data_mounts",
     "shoal.model.volumes.dump_settings",
     "shoal.model.volumes.locations",
-    "shoal.model.volumes.shares",
     "shoal.model.volumes.written_volumes",
     "shoal.model.api.volume_transfer",
     "shoal.model.host_paths",

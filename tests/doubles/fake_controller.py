@@ -16,7 +16,7 @@ from agent.runtime.task_controller import ContainerState, RuntimeFailure
 from shoal.common.clock import Clock, monotonic
 from shoal.model.assignment import AssignedTask
 from shoal.model.ids import TaskID
-from shoal.model.states import EXIT_CODE_LOST
+from shoal.model.stored_causes import Why
 
 KILLED = 137
 STOPPED = 0
@@ -216,7 +216,7 @@ class FakeController:
         while container.exit_code is None:
             await container.changed.wait()
         if container.lost_power:
-            reason = f"task: non-zero exit ({container.exit_code}): {EXIT_CODE_LOST}"
+            reason = f"task: non-zero exit ({container.exit_code}): {Why.EXIT_CODE_LOST()}"
             raise RuntimeFailure(reason, exit_code=container.exit_code)
         if self._behaviour.unhealthy:
             raise RuntimeFailure("unhealthy container", exit_code=container.exit_code)

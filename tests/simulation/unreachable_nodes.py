@@ -12,8 +12,8 @@ from manager.orchestration.orchestrator.slots import (
 from manager.store.keys import object_key
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Task
-from shoal.model.shutdowns import is_shutdown_reason
 from shoal.model.states import Availability, TaskState
+from shoal.model.stored_causes import Why, parse_cause
 from tests.simulation.truth import STALE, Revision, Truth
 from tests.simulation.updates import is_misplaced, makes_same_tasks
 
@@ -55,7 +55,7 @@ class UnreachableNodes:
             and task.desired_state is TaskState.SHUTDOWN  # tasks of surplus slots are removed
             and node.spec.availability != Availability.DRAIN
             and self._truth.now() > self._changed_by_user.get(node.id, -STALE) + STALE
-            and not (task.moves or is_shutdown_reason(task.reason))
+            and not (task.moves or parse_cause(task.reason).kind is Why.SHUTTING_DOWN)
             and not is_misplaced(self._truth, task, states)
             and all(makes_same_tasks(state.spec, task.service_spec) for state in states)
         )

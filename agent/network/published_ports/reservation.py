@@ -21,6 +21,7 @@ from agent.network.published_ports import udp_proxy
 from agent.network.published_ports.userland_proxy import Listeners
 from shoal.common.host.ports import port_owner
 from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.stored_causes import Why
 
 _FIRST_RANDOM, _LAST_RANDOM = 32768, 60999
 _STREAM = socket.SOCK_STREAM
@@ -59,10 +60,8 @@ class ReservedPorts:
                 " failed: all ports are allocated"
             )
         if binding.host_port:
-            raise FailedPrecondition(
-                f"Bind for {binding.host_ip}:{binding.host_port} failed: "
-                f"port is already allocated{self._holder(binding)}"
-            )
+            address = f"{binding.host_ip}:{binding.host_port}"
+            raise FailedPrecondition(Why.PORT_ALLOCATED(address, self._holder(binding)).text)
         raise FailedPrecondition(
             f"no free {binding.protocol} port from {_FIRST_RANDOM} to {_LAST_RANDOM} "
             f"on {binding.host_ip}"

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.records.history import History, is_of_settings
 from manager.apps.records.history_store import read_history
 from manager.apps.records.rollback_choice import is_after_failure
-from manager.orchestration.orchestrator.readiness import NO_NODE, readiness_of
+from manager.orchestration.orchestrator.readiness import readiness_of
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.spec_journal import marked
 from manager.view import View
@@ -20,6 +20,7 @@ from shoal.model.changes import Change
 from shoal.model.defaults import is_job
 from shoal.model.ids import TaskID
 from shoal.model.rollouts import AppRollout, Phase, StepState
+from shoal.model.stored_causes import Why, parse_cause
 
 
 def marking_steps(
@@ -119,7 +120,8 @@ def _has_restored(history: History, rollout: AppRollout, version: AppVersion) ->
 def found_no_node(view: View, step: StepState) -> bool:
     """Whether a rollout has given a service up because no node could take its task."""
     if (failure := step.failure) is not None:
-        return not failure.node if failure.task_id else failure.message == NO_NODE
+        lacks_nodes = parse_cause(failure.message).kind is Why.NO_NODE
+        return not failure.node if failure.task_id else lacks_nodes
     task = view.task(TaskID(step.blamed_task))
     return task is not None and task.node_id is None
 

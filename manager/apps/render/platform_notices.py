@@ -24,17 +24,17 @@ def platform_notices(
     for node in view.nodes():
         reason = filters.platform(demand, node, idle) if node.description else None
         if reason and not filters.constraints(demand, node, idle):
-            excluded.setdefault(reason, []).append(node.hostname)
+            excluded.setdefault(reason.text, []).append(node.hostname)
     advice = (
         "Shoal builds for one architecture; `platform` chooses it and"
         if is_built
         else "Setting `platform`"
     )
-    for reason, names in excluded.items():
+    for why, names in excluded.items():
         nodes = ", ".join(sorted(names)[:_NAMED_NODES])
         more = f" and {len(names) - _NAMED_NODES} more" if len(names) > _NAMED_NODES else ""
         yield (
-            f"service {short_name(pinned)} cannot run on {nodes}{more}: its {reason}."
+            f"service {short_name(pinned)} cannot run on {nodes}{more}: its {why}."
             f" {advice} hides this notice"
         )
 

@@ -15,7 +15,7 @@ from manager.member_groups import groups_of_app
 from manager.orchestration.allocator.network_growth import RESERVED
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.slots import slot_key_of
-from manager.orchestration.scheduler.schedule import ASSIGNED_MESSAGE, SchedulingPass
+from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.sidecars import shares_namespaces
 from manager.view import View, adopted_volumes
 from shoal.model.apps.member_groups import certain_members
@@ -99,13 +99,8 @@ class _Room:
             return True
         networks = [NetworkID(attachment.target) for attachment in tasks[0].spec.networks]
         self._on_network.update(dict.fromkeys(networks, len(tasks)))
-        nodes = [
-            change.object.node_id
-            for group in self._scheduling.schedule_or_report_failure(tasks)
-            if group.reason == ASSIGNED_MESSAGE
-            for change in group.changes[:1]
-            if isinstance(change.object, Task) and change.object.node_id
-        ]
+        groups = self._scheduling.schedule_or_report_failure(tasks)
+        nodes = assigned_nodes(groups, tasks).values()
         self._on_node.update(nodes)
         return (
             len(nodes) == len(tasks)

@@ -21,14 +21,7 @@ from manager.apps.rollout.states import Effect, Outcomes, Rollout, States, Write
 from manager.apps.rollout.wording import failure_of, state_word, task_detail
 from manager.apps.specs.alarm import Alarm
 from manager.apps.specs.service_specs import with_force_update
-from manager.apps.specs.service_watch import (
-    Look,
-    cause_of,
-    is_lack_of_room,
-    look_at,
-    new_watch,
-    node_faults,
-)
+from manager.apps.specs.service_watch import Look, cause_of, look_at, new_watch, node_faults
 from manager.orchestration.orchestrator import one_shots
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.fallback import (
@@ -63,6 +56,7 @@ from shoal.model.rollouts import UNWRITTEN, Phase, StepState, StepTimers, Troubl
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, UpdateOrder, UpdateState
+from shoal.model.stored_causes import NO_ROOM, parse_cause
 from shoal.model.validate.spec_errors import plain_sentence
 
 _AWAITED = {
@@ -450,7 +444,7 @@ class ServiceDecider:
             starts_first
             and self.step.replaces_tasks
             and not trouble.node
-            and is_lack_of_room(message)
+            and parse_cause(message).find(*NO_ROOM)
         ):
             message += (
                 "; a new task needs room beside the old one, unless deploy.update_config.order"

@@ -35,7 +35,6 @@ from manager.orchestration.orchestrator.spec_journal import (
 )
 from manager.orchestration.scheduler.anonymous_claims import pinning_paths
 from manager.replicas import is_asleep
-from manager.serving import AT_ONCE
 from manager.store.commit import fold
 from manager.store.draft import Draft
 from manager.store.tables import Tables
@@ -53,6 +52,7 @@ from shoal.model.ids import ServiceID
 from shoal.model.objects import Service, UpdateStatus
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
+from shoal.model.stored_causes import Why
 
 
 class ServiceWriter:
@@ -116,7 +116,7 @@ class ServiceWriter:
                 changed = service_change(view, self._refreshed(step), now, self._operations.ids)
             if changed and present and step.is_at_once and not is_stopped(view, present):
                 begun = UpdateStatus(
-                    state=UpdateState.UPDATING, started_at=now, message=AT_ONCE
+                    state=UpdateState.UPDATING, started_at=now, message=Why.AT_ONCE().text
                 )
                 changed = replace(changed, update_status=begun)
             change = self._with_credentials(step, present, changed or present)

@@ -33,7 +33,6 @@ from manager.orchestration.orchestrator.slots import (
 from manager.orchestration.orchestrator.update_rules import is_completed_early
 from manager.orchestration.replication.nodes import copy_on, is_down
 from manager.orchestration.scheduler.replicated_volumes import replicated
-from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.serving import is_unhealthy
 from manager.start_failures import is_blamed_on_node, start_error
@@ -43,7 +42,6 @@ from manager.volume_writers import grace_period_end
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule
 from shoal.model.ids import NetworkID
-from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.lifecycle_hooks import POST_START
 from shoal.model.objects import Service, Task
 from shoal.model.replication.records import Phase, VolumeRecord
@@ -52,14 +50,12 @@ from shoal.model.rollouts import Trouble, Watch
 from shoal.model.run_options import run_options
 from shoal.model.shutdowns import NodeShutdown
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import CLOSED_PORTS, NO_ROOM, Why, parse_cause
 
 NO_ROOM_WAIT = timedelta(seconds=15)
 ERROR_WAIT = timedelta(seconds=60)
 """How long an agent may keep retrying, such as during a registry outage."""
-PORT_WAITS = {
-    ClosedPort.OTHER_ADDRESS: timedelta(seconds=15),
-    ClosedPort.OTHER_PORT: timedelta(minutes=2),
-}
+PORT_WAITS = {Why.OTHER_ADDRESS: timedelta(seconds=15), Why.OTHER_PORT: timedelta(minutes=2)}
 """How long a routed port may stay closed, by cause; otherwise the update deadline applies."""
 COPY_WAIT = timedelta(minutes=15)
 """How long nodes may work on the copies of a replicated volume that a task waits for."""
@@ -225,7 +221,8 @@ def _with_progress(
 def _states(task: Task) -> Iterator[str]:
     """Yield what counts as progress: a slot's first task, and each state without an error."""
     yield (slot := str(slot_key_of(task)))
-    if (port := closed_port_of(task.status.err)) or not task.status.err:
+    kind = parse_cause(task.status.err).kind
+    if (port := kind if kind in CLOSED_PORTS else None) or not task.status.err:
         yield f"{slot} {task.status.state} {task.status.message} {port}"
 
 
@@ -270,11 +267,15 @@ def _stall(
         return blaming(view, starting[0], f"{why}; --timeout gives it more time")
     if not alarm.expired(since, limit):
         return None
-    message = f"no progress for {limit.total_seconds():.0f} s"
+    seconds = f"{limit.total_seconds():.0f}"
     found = (
         blaming(view, tasks.coming[0]) if tasks.coming and not watch.crashes else watch.suspect
     )
-    return replace(found, message=f"{message}: {found.message}") if found else Trouble(message)
+    if found is None:
+        return Trouble(f"no progress for {seconds} s")
+    return replace(
+        found, message=Why.NO_PROGRESS(seconds, inner=parse_cause(found.message)).text
+    )
 
 
 def _is_excused(view: View, tasks: Readiness, watch: Watch, alarm: Alarm) -> bool:
@@ -285,10 +286,8 @@ def _is_excused(view: View, tasks: Readiness, watch: Watch, alarm: Alarm) -> boo
         return True
     if (blocked := tasks.blocked) is None:
         return False
-    if awaits_reboot(blocked) or blocked.status.err.startswith(
-        HELD
-    ):  # a restore loads its data
-        return True
+    if awaits_reboot(blocked) or parse_cause(blocked.status.err).kind is Why.VOLUME_HELD:
+        return True  # the node returns, or a restore loads its data
     is_faulty = any(  # the leader tries other nodes first
         is_down(view, node)
         or ((copy := copy_on(view, node, record)) and copy.state is CopyState.FAILED)
@@ -309,7 +308,8 @@ def _busy_copies(view: View, task: Task) -> list[VolumeRecord]:
 
 def lacks_room(task: Task) -> bool:
     """Whether the task waits for resources or an IP address that other tasks use."""
-    return task.status.state <= TaskState.PENDING and is_lack_of_room(task.status.err)
+    is_unplaced = task.status.state <= TaskState.PENDING
+    return is_unplaced and parse_cause(task.status.err).find(*NO_ROOM) is not None
 
 
 def awaits_candidate(view: View, task: Task) -> bool:
@@ -323,13 +323,8 @@ def awaits_candidate(view: View, task: Task) -> bool:
     )
 
 
-def is_lack_of_room(error: str) -> bool:
-    """Whether a scheduler or allocator error can clear when another task exits."""
-    return "not enough" in error or "no free address" in error
-
-
 def _time_to_unblock(view: View, service: Service, blocked: Task) -> timedelta:
-    if (port := closed_port_of(blocked.status.err)) is not None:
+    if (port := parse_cause(blocked.status.err).kind) in CLOSED_PORTS:
         return PORT_WAITS.get(port, update_rule(service.spec).deadline)
     if blocked.status.state > TaskState.PENDING:
         return ERROR_WAIT

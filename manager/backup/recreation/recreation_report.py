@@ -17,7 +17,6 @@ from manager.orchestration.orchestrator.readiness import (
     readiness_of,
     trouble_of,
 )
-from manager.orchestration.scheduler.volume_holds import HELD
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts
 from manager.view import View, awaits_take_over, is_review_app, is_stopped, managers_in
 from shoal.model.access.records import AppUser, User
@@ -37,6 +36,7 @@ from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
 from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import VOLUME_WAITS, Why, parse_cause
 from shoal.model.take_over import TAKE_OVER_COMMAND
 from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import VolumeClaim
@@ -101,7 +101,7 @@ def _services(
             reason = NO_NODE
         elif blocked is not None and blocked.status.state <= TaskState.PENDING:
             reason = blocked.status.err
-            is_stuck |= not reason.startswith((HELD, "waits for task"))
+            is_stuck |= parse_cause(reason).kind not in (Why.VOLUME_HELD, Why.WAITS_FOR_TASK)
             reason = _lacked_data(view, blocked) or reason
         elif witnesses := tasks.given_up or crashed or tasks.retried or tasks.coming:
             reason = trouble_of(witnesses[-1])
@@ -120,7 +120,7 @@ def _lacked_data(view: View, task: Task) -> str:
     """The scheduler's message would advise bringing back a node of the old cluster."""
     name = task.service_spec.name
     lacked = [volume.name for volume in awaited_volumes(view) if name in volume.services]
-    if not lacked or not task.status.err.startswith("waits for volume"):
+    if not lacked or parse_cause(task.status.err).kind not in VOLUME_WAITS:
         return ""
     hosts = VolumeHosts(view)
     if not (required := hosts.required(task, spreads=False)):

@@ -7,9 +7,8 @@ from manager.backup.volumes.volume_users import services_using
 from manager.orchestration.orchestrator.slots import creation_order
 from manager.view import View, is_stopped
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import MISSING_IMAGES, parse_cause
 from shoal.model.volume_backups import RestoredVolume
-
-_NO_IMAGE = "No such image: "
 
 
 def missing_images(
@@ -25,13 +24,14 @@ def missing_images(
             task
             for task in view.tasks_of_service(service.id)
             if task.service_spec.task_template == service.spec.task_template
-            if task.status.state >= TaskState.STARTING or task.status.err.startswith(_NO_IMAGE)
+            if task.status.state >= TaskState.STARTING
+            or parse_cause(task.status.err).kind in MISSING_IMAGES
             if since is None or task.created_at >= since
         ]
-        error = max(tried, key=creation_order).status.err if tried else ""
-        if error.startswith(_NO_IMAGE) and not is_stopped(view, service):
+        cause = parse_cause(max(tried, key=creation_order).status.err if tried else "")
+        if cause.kind in MISSING_IMAGES and not is_stopped(view, service):
+            why = ": ".join(filter(None, (cause.subject, cause.detail))).rstrip(".")
             yield (
-                f"service {name} cannot start, because its image is missing"
-                f" ({error.removeprefix(_NO_IMAGE).rstrip('.')}). If Shoal built the image, run"
-                " `shoal deploy` in the app's project"
+                f"service {name} cannot start, because its image is missing ({why}). If Shoal"
+                " built the image, run `shoal deploy` in the app's project"
             )

@@ -1,7 +1,7 @@
 """Determines why a task fails from its error message and its output.
 
-Errors are free text, because the stored status has Docker's format and agents of any version
-write it. `tests/e2e/dashboard/test_ten_faults.py` checks the patterns against real daemons.
+Besides the table of stored causes, it reads the words of the kernel, of registries and of the
+task's program. `tests/e2e/dashboard/test_ten_faults.py` checks them against real daemons.
 """
 
 import re
@@ -11,20 +11,25 @@ from msgspec import Struct
 from manager.monitoring.problems.facts import TaskOutput
 from manager.monitoring.problems.wording import capitalized, listed, sentences, size
 from manager.orchestration.orchestrator.readiness import trouble_of
-from manager.orchestration.scheduler.volume_holds import HELD
 from shoal.model.api.problems import ProblemKind
 from shoal.model.defaults import image_registry
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.ingress.port_readiness import ClosedPort, closed_port_of
 from shoal.model.objects import Task
 from shoal.model.resources import reservations_of
 from shoal.model.service_images import image_names
-from shoal.model.sidecars import WAITS_FOR_OWNER
-from shoal.model.states import CHECK_FAILED, UNHEALTHY, TaskState
-from shoal.model.volumes.shares import WAITS_FOR_SHARE
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import (
+    EXITS,
+    HEALTH_FAILURES,
+    MISSING_IMAGES,
+    NO_ROOM,
+    VOLUME_WAITS,
+    StoredCause,
+    Why,
+    parse_cause,
+)
 
 _NO_SPACE = re.compile(r"no space left|disk quota exceeded|disk .{0,200}is full", re.IGNORECASE)
-_PORT = re.compile(r"host-mode port (\d+)|:(\d{1,5})\S{0,64} failed: port is already allocated")
 _SECRET_FILE = re.compile(r"/run/secrets/([\w.-]*\w)")
 _REFUSED = re.compile(
     r"authentication fail|access denied|unauthorized|wrongpass"
@@ -56,90 +61,94 @@ class Cause(Struct, frozen=True):
     summary: str
     reason: str
     subject: str = ""
+    may_need_login: bool = False
 
 
 def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     """Return why a task fails (`failures` times in a row), or None if it is only slow."""
-    error = task.status.err
-    if error.endswith((UNHEALTHY, CHECK_FAILED)) or (output.is_failing and not task.ended):
+    error, stored = task.status.err, parse_cause(task.status.err)
+    is_failing = output.is_failing and not task.ended
+    if is_failing or stored.kind in (*HEALTH_FAILURES, Why.CHECK_FAILED):
         reason = sentences(f"The health check {output.health or 'has failed too often'}")
         return Cause(ProblemKind.UNHEALTHY, "its health check fails", reason)
-    may_be_starting = closed_port_of(error) in (ClosedPort.NOT_LISTENING, ClosedPort.OTHER_PORT)
+    may_be_starting = stored.kind in (Why.NOT_LISTENING, Why.OTHER_PORT)
     may_be_starting |= awaits_owner(task) and task.status.state > TaskState.PENDING
     if (not error or may_be_starting) and not task.ended:
         return None
-    if error.startswith(WAITS_FOR_SHARE):
-        summary = f"it {error.partition(', which ')[0]}"
+    if stored.kind is Why.WAITS_FOR_SHARE:
+        summary = f"it waits for share {stored.subject}"
         return Cause(ProblemKind.CANNOT_START, summary, sentences(f"A task {error}"))
-    if any(map(_NO_SPACE.search, (error, *output.logs[-_LAST_WORDS:]))):
+    if _is_disk_full(task, output):
         reason = sentences(f"A task could not write: {trouble_of(task)}")
         return Cause(ProblemKind.DISK_FILLING, "a disk is full", reason)
-    if port := _PORT.search(error):
-        number = port[1] or port[2]
-        reason = sentences(
-            f"A task cannot get its port: {error[max(error.find('Bind for'), 0) :]}"
-        )
+    if port := stored.find(Why.PORT_IN_USE, Why.PORT_ALLOCATED):
+        number = port.subject.rpartition(":")[2]
+        said = port if port.kind is Why.PORT_ALLOCATED else error
+        reason = sentences(f"A task cannot get its port: {said}")
         return Cause(ProblemKind.PORT_TAKEN, f"port {number} is taken", reason, number)
     if task.status.state <= TaskState.PENDING:
-        return _waiting(task)
-    if error.startswith("No such image"):
-        return _image(task)
-    if error and not error.startswith("task:"):
+        return _waiting(task, stored)
+    if stored.kind in MISSING_IMAGES:
+        return _image(task, stored)
+    if error and stored.kind not in EXITS:
         return _not_started(task)
     return _secret(task, output) or _exit(task, failures)
 
 
+def _is_disk_full(task: Task, output: TaskOutput) -> bool:
+    return any(
+        _NO_SPACE.search(line) for line in (task.status.err, *output.logs[-_LAST_WORDS:])
+    )
+
+
 def awaits_owner(task: Task) -> bool:
     """Whether a sidecar task is waiting for its owner task."""
-    return task.status.err.startswith(WAITS_FOR_OWNER)
+    return parse_cause(task.status.err).kind is Why.WAITS_FOR_OWNER
 
 
 def owner_cause(task: Task, kind: ProblemKind) -> Cause:
     """Return the cause for a sidecar task that waits for its owner."""
-    summary = f"it {task.status.err.partition(',')[0]}"
+    summary = f"it waits for service {parse_cause(task.status.err).subject}"
     return Cause(kind, summary, sentences(f"A task {task.status.err}"))
 
 
-def _waiting(task: Task) -> Cause:
+def _waiting(task: Task, stored: StoredCause) -> Cause:
     if awaits_owner(task):
         return owner_cause(task, ProblemKind.CANNOT_START)
-    error = task.status.err
-    said = f"The scheduler says: {error}"
-    if error.startswith(("waits for volume", "no host has all its volumes")):
+    if task.status.state is TaskState.NEW:
+        return _not_started(task)
+    said = f"The scheduler says: {task.status.err}"
+    if stored.kind in (*VOLUME_WAITS, Why.VOLUMES_APART):
         return Cause(
             ProblemKind.NO_HOST, "it is waiting for the node that has its volume", said
         )
-    if error.startswith(HELD):
+    if stored.kind is Why.VOLUME_HELD:
         reason = f"{said}. It starts when the restore, move or backup of that volume ends"
         return Cause(
             ProblemKind.BELOW_REPLICAS, "its volume is being copied", sentences(reason)
         )
-    if error.startswith("waits for host path"):
+    if stored.kind is Why.WAITS_FOR_PATH:
         return Cause(
             ProblemKind.NO_HOST, "it is waiting for the node that has its host path", said
         )
-    if error.startswith("waits for a node: volume"):
+    if stored.kind is Why.OUTDATED_COPY:
         return Cause(ProblemKind.NO_HOST, "it would get an outdated copy of its volume", said)
-    if "not enough" in error or "max replicas" in error:
+    if stored.find(*NO_ROOM, Why.MAX_REPLICAS):
         wanted = reservations_of(task.spec)
         amounts = [f"{size(wanted.memory_bytes)} of memory"] if wanted.memory_bytes else []
         amounts += [f"{wanted.nano_cpus / 1e9:g} CPUs"] if wanted.nano_cpus else []
         reserves = f"Each task reserves {listed(amounts)}" if amounts else ""
         return Cause(ProblemKind.NO_ROOM, "no node has room", sentences(reserves, said))
-    if task.status.state is TaskState.NEW:
-        return _not_started(task)
     return Cause(ProblemKind.NO_HOST, "no node is suitable", sentences(said))
 
 
-def _image(task: Task) -> Cause:
+def _image(task: Task, stored: StoredCause) -> Cause:
     own, *mounted = image_names(task.service_spec)
-    image = next(
-        (m for m in mounted if task.status.err.startswith(f"No such image: {m}: ")), own
-    )
+    image = stored.subject if stored.detail and stored.subject in mounted else own
     registry = (
         image_registry(task.service_spec) if image == own else parse_reference(image).domain
     )
-    detail = task.status.err.removeprefix(f"No such image: {image}: ")
+    detail = stored.detail if stored.detail and stored.subject == image else task.status.err
     name = image.partition("@")[0]
     if detail.startswith("unauthorized"):
         reason = sentences(
@@ -148,13 +157,14 @@ def _image(task: Task) -> Cause:
         )
         summary = f"registry {registry} refuses the password"
         return Cause(ProblemKind.REGISTRY_LOGIN, summary, reason, registry)
-    state = "is missing or needs a login" if "access denied" in detail else "is missing"
+    is_denied = "access denied" in detail
+    state = "is missing or needs a login" if is_denied else "is missing"
     if detail.startswith(f"registry {registry} "):
         state = "is missing and cannot be pulled"
     if "manifest unknown" in detail:
         detail = f"registry {registry} has no such tag{''.join(detail.partition(';')[1:])}"
     reason = sentences(capitalized(detail))
-    return Cause(ProblemKind.IMAGE_MISSING, f"image {name} {state}", reason, name)
+    return Cause(ProblemKind.IMAGE_MISSING, f"image {name} {state}", reason, name, is_denied)
 
 
 def _secret_files(task: Task) -> dict[str, str]:
@@ -169,9 +179,9 @@ def _secret_files(task: Task) -> dict[str, str]:
 
 def _not_started(task: Task) -> Cause:
     reason = sentences(f"A task could not start: {trouble_of(task)}")
-    for name in _secret_files(task).values():
-        if f"secret {name}:" in task.status.err:
-            return Cause(ProblemKind.WRONG_SECRET, f"secret {name} is unusable", reason, name)
+    if secret := parse_cause(task.status.err).find(Why.BAD_SECRET):
+        name = secret.subject
+        return Cause(ProblemKind.WRONG_SECRET, f"secret {name} is unusable", reason, name)
     return Cause(ProblemKind.CANNOT_START, "its tasks cannot start", reason)
 
 
@@ -193,9 +203,11 @@ def _secret(task: Task, output: TaskOutput) -> Cause | None:
 
 
 def _exit(task: Task, failures: int) -> Cause:
-    trouble = trouble_of(task)
-    ended = f"The program {trouble}" if trouble.startswith("exited") else f"The last {trouble}"
-    if task.status.err.endswith("out of memory"):
+    trouble, stored = trouble_of(task), parse_cause(task.status.err)
+    has_status = stored.kind in (Why.EXITED, Why.EXITED_BECAUSE)
+    has_status |= task.status.state is TaskState.COMPLETE
+    ended = f"The program {trouble}" if has_status else f"The last {trouble}"
+    if stored.find(Why.OUT_OF_MEMORY):
         limit = memory_limit(task)
         bound = f"Its limit is {size(limit)}" if limit else "It has no limit: the host ran out"
         return Cause(

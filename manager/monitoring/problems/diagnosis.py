@@ -38,12 +38,12 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
-from manager.orchestration.scheduler.volume_holds import HELD, UNRESTORED
 from manager.view import View, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 
 _RANKS: dict[str, int] = {name: rank for rank, name in enumerate((*Severity, *ProblemKind))}
 
@@ -141,7 +141,7 @@ def _by_cause(
     by_host: dict[NodeID, list[Trouble]] = defaultdict(list)
     by_id: dict[str, list[Trouble]] = defaultdict(list)
     for trouble in sorted(troubles, key=lambda one: one.name):
-        if trouble.task and trouble.task.status.err.startswith(UNRESTORED):
+        if trouble.task and parse_cause(trouble.task.status.err).kind is Why.UNRESTORED:
             continue  # the restore's problem covers it
         host = _host_to_blame(trouble, away, filling)
         (by_host[host] if host else by_id[trouble.problem_id]).append(trouble)
@@ -156,7 +156,7 @@ def _host_to_blame(
         is_full = trouble.cause.kind is ProblemKind.DISK_FILLING and task.node_id in filling
         is_cut_off = not task.ended and any(n.id == task.node_id and is_lost(n) for n in lost)
         return task.node_id if is_full or is_cut_off else None
-    if task is not None and task.status.err.startswith(HELD):
+    if task is not None and parse_cause(task.status.err).kind is Why.VOLUME_HELD:
         return None
     if standing.tasks.lacks_nodes or (task and task.status.state is TaskState.PENDING):
         return next(

@@ -13,7 +13,6 @@ from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import starting_empty, volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
-from manager.orchestration.orchestrator.node_health import MASS_SILENCE_MESSAGE
 from manager.view import View, contact_address_of, has_mesh
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
@@ -22,6 +21,7 @@ from shoal.model.api.shoal_routes import NODE_PRUNE, NODE_REMOVE
 from shoal.model.defaults import ingress_ports, protocol_of
 from shoal.model.objects import Node
 from shoal.model.states import Availability, NodeState
+from shoal.model.stored_causes import Why, parse_cause
 
 DISK_WARNING = 0.9
 
@@ -57,7 +57,7 @@ def lost_host(
         state, cause = "has left the cluster", "It stays in the list until it is removed"
     elif node.state is not NodeState.DOWN:
         state, outlook = "does not respond", "Its tasks move unless it is back within seconds"
-        if node.message == MASS_SILENCE_MESSAGE:
+        if parse_cause(node.message).kind is Why.MASS_SILENCE:
             outlook = node.message.capitalize()
     is_planned = (node.left or node.spec.availability == Availability.DRAIN) and not risk
     own = Severity.WARNING if is_planned else Severity.ERROR

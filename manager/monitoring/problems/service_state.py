@@ -20,7 +20,8 @@ from manager.orchestration.orchestrator.slots import by_slot, creation_order, en
 from manager.serving import gets_requests, is_unhealthy, is_wanted_and_running
 from manager.view import View
 from shoal.model.objects import Service, Task
-from shoal.model.states import UNHEALTHY, TaskState, UpdateState
+from shoal.model.states import TaskState, UpdateState
+from shoal.model.stored_causes import EXITS, HEALTH_FAILURES, Why, parse_cause
 
 SETTLING = timedelta(seconds=2)
 """Tasks may wait this long without it being a problem, e.g. for a predecessor's port."""
@@ -101,7 +102,7 @@ def standing_of(view: View, service: Service) -> Standing:
     blocked = (
         task
         for task in coming
-        if task.status.err and not task.status.err.startswith("waits for task")
+        if task.status.err and parse_cause(task.status.err).kind is not Why.WAITS_FOR_TASK
     )
     undone = (
         task
@@ -180,5 +181,7 @@ def _last_in_a_row(slot: Sequence[Task], crashed: Container[str]) -> list[Task]:
 
 
 def _has_run(task: Task) -> bool:
-    error = task.status.err
-    return not error or error.startswith("task:") or error.endswith(UNHEALTHY)
+    return not task.status.err or parse_cause(task.status.err).kind in (
+        *EXITS,
+        *HEALTH_FAILURES,
+    )

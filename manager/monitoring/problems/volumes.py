@@ -15,6 +15,7 @@ from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_sp
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.objects import Task
+from shoal.model.stored_causes import VOLUME_WAITS, Why, parse_cause
 from shoal.model.volumes.locations import OutdatedCopy
 
 START_EMPTY = "Start elsewhere with an empty volume"
@@ -27,13 +28,13 @@ _SHOWN_FOR = timedelta(days=7)
 
 def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
     """Yield fixes for a task that waits for its volumes, data-preserving ones first."""
-    if task is not None and task.status.err.startswith("waits for host path"):
+    kind = parse_cause(task.status.err if task is not None else "").kind
+    if task is not None and kind is Why.WAITS_FOR_PATH:
         spec = current_spec(view, task)
         for pin in pins_of(view, spec)[:1]:
             label = f"Start on another node: copy {pin.path} there first, or it starts empty"
             yield Action(label=label, command=leave_command(spec, pin))
-    waits = ("waits for volume", "no host has all its volumes")
-    if task is None or not task.status.err.startswith(waits):
+    if task is None or kind not in (*VOLUME_WAITS, Why.VOLUMES_APART):
         return
     hosts = VolumeHosts(view)
     required = hosts.required(task, spreads=False)

@@ -15,6 +15,7 @@ from manager.view import NetworkUse, View
 from shoal.model.formats.addresses import address_to_int, int_to_address, network_of
 from shoal.model.ids import NetworkID
 from shoal.model.objects import Network, NetworkPool
+from shoal.model.stored_causes import Why
 
 # Services get addresses from the first part of the ingress network's pool, nodes from the rest.
 INGRESS_SERVICE_BITS = 7
@@ -130,4 +131,4 @@ def no_free_address(network: Network, pools: Sequence[NetworkPool]) -> str:
     """Return the message for a network without a free address in these pools."""
     size = sum(range_of_pool(network, pool).size for pool in pools)
     subnets = ", ".join(pool.ip_range or pool.subnet for pool in pools)
-    return f"no free address in network {network.name} ({subnets}): all {size} are in use"
+    return Why.NO_FREE_ADDRESS(network.name, f"({subnets}): all {size} are in use").text

@@ -17,11 +17,11 @@ from shoal.model.changes import Change, Group, Update
 from shoal.model.ids import NodeID, ServiceID, TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState, UpdateState
+from shoal.model.stored_causes import Why, parse_cause
 
 _log = structlog.get_logger(__name__)
 
 RETRY_BACKOFF = Backoff(first=1.0, cap=60.0)
-MESSAGE_PREFIX = "internal error in "
 
 
 class ErrorField(msgspec.Struct, frozen=True):
@@ -73,7 +73,7 @@ def error_message(row: str, error: Exception) -> str:
     >>> error_message("update", ValueError("7 is no port"))
     "internal error in update: ValueError('7 is no port'); it is tried again"
     """
-    return f"{MESSAGE_PREFIX}{row}: {error!r}; it is tried again"
+    return Why.DECIDER_FAILED(row, repr(error)).text
 
 
 def show_error(
@@ -105,7 +105,11 @@ def _group(*changes: Change) -> tuple[Group, ...]:
 
 
 def _differs(present: str, message: str) -> bool:
-    return present != message if message else present.startswith(MESSAGE_PREFIX)
+    return present != message if message else _is_error(present)
+
+
+def _is_error(message: str) -> bool:
+    return parse_cause(message).kind is Why.DECIDER_FAILED
 
 
 # -- services: the message of the update status
@@ -129,7 +133,7 @@ def _set_update_message(view: View, key: str, message: str, now: datetime) -> tu
 def _services_with_error(view: View) -> Iterable[str]:
     for service in view.services():
         status = service.update_status
-        if status is not None and status.message.startswith(MESSAGE_PREFIX):
+        if status is not None and _is_error(status.message):
             yield service.id
 
 
@@ -147,7 +151,7 @@ def _set_node_message(view: View, key: str, message: str, now: datetime) -> tupl
 
 
 def _nodes_with_error(view: View) -> Iterable[str]:
-    return [node.id for node in view.nodes() if node.message.startswith(MESSAGE_PREFIX)]
+    return [node.id for node in view.nodes() if _is_error(node.message)]
 
 
 NODE_MESSAGE = ErrorField(_set_node_message, _nodes_with_error)

@@ -6,7 +6,7 @@ from manager.orchestration.control_loop import (
     sidecar_rules,
 )
 from manager.orchestration.control_loop.wake_rules import ALL, on_change_of
-from manager.serving import IMAGE_FIRST, is_unhealthy
+from manager.serving import is_unhealthy
 from manager.view import View
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.apps.placement import AppPlacement
@@ -22,7 +22,8 @@ from shoal.model.objects import (
 from shoal.model.replication.records import DiscardedCopy, ReplicatedVolume
 from shoal.model.replication.reports import NodeReplication
 from shoal.model.shutdowns import NodeShutdown
-from shoal.model.states import WILL_RETRY, TaskState
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.take_over import PendingTakeOver
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore
@@ -110,7 +111,8 @@ def service_or_task_status(event: Event, view: View) -> Iterable[str]:
     if not isinstance(task := event.object, Task):
         return (event.object.id,)
     status = task.status
-    may_stall = status.state is TaskState.PREPARING or status.message.startswith(WILL_RETRY)
+    is_retrying = parse_cause(status.message).kind is Why.WILL_RETRY
+    may_stall = status.state is TaskState.PREPARING or is_retrying
     return service_of(task) if may_stall else ()
 
 
@@ -153,7 +155,8 @@ def held_tasks(event: Event, view: View) -> Iterable[str]:
 @on_change_of(Service, Task, Node)
 def prepared_task(event: Event, view: View) -> Iterable[str]:
     """Wake as `tasks_or_their_node`, and for each status of a task that is prepared first."""
-    if isinstance(task := event.object, Task) and task.reason == IMAGE_FIRST:
+    task = event.object
+    if isinstance(task, Task) and parse_cause(task.reason).kind is Why.IMAGE_FIRST:
         return service_of(task)
     return tasks_or_their_node(event, view)
 

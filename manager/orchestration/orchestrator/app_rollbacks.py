@@ -20,9 +20,10 @@ from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service, Task, UpdateStatus
 from shoal.model.states import FailureAction, UpdateState
+from shoal.model.stored_causes import Why, parse_cause
 
-BY_FAILURE = "due to failure or early termination of task"
-"""In the message of every pause that no user has requested."""
+_BY_FAILURE = (Why.UPDATE_PAUSED, Why.ROLLBACK_PAUSED)
+"""The pauses that no user has requested."""
 RESUMES = "; it continues when the task's replacement runs"
 LONGEST_BACKOFF = timedelta(seconds=30)
 _RESUMED = {
@@ -40,7 +41,7 @@ def is_restoring(view: View, service: Service) -> bool:
     status = service.update_status
     if status is None or status.state not in (*_RESUMED, *_RESUMED.values()):
         return False
-    if status.state in _RESUMED and BY_FAILURE not in status.message:
+    if status.state in _RESUMED and parse_cause(status.message).kind not in _BY_FAILURE:
         return False
     is_restart = is_same_spec(service.previous_spec, service.spec) and not rolls_back(service)
     is_way_back = service.previous_spec is None or (

@@ -23,7 +23,7 @@ from shoal.model.objects import JobStatus, Service, UpdateStatus
 from shoal.model.shoal_labels import AT_UPDATES, JOB_SCHEDULE
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
-from shoal.model.take_over import UNTIL_TAKE_OVER
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.validate.spec_errors import invalid
 
 _ZONE = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)")
@@ -103,7 +103,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         has_run = (service.job_status or JobStatus()).last_execution is not None
         return NOTHING if has_run else _write_message(service, "runs at its next update", now)
     if awaits_take_over(view):
-        return _write_message(service, UNTIL_TAKE_OVER, now)
+        return _write_message(service, Why.UNTIL_TAKE_OVER().text, now)
     due = next_run(schedule, _last_end_or_change(view, service, now))
     if due is None:
         return _write_message(service, f"{schedule} is never due again", now)
@@ -131,7 +131,7 @@ def _last_end_or_change(view: View, service: Service, now: datetime) -> datetime
     A change by the user clears the update status; `decide` writes it again at once.
     """
     status = service.update_status
-    if status is None or status.message == UNTIL_TAKE_OVER:
+    if status is None or parse_cause(status.message).kind is Why.UNTIL_TAKE_OVER:
         return now
     if is_before_correction(status.started_at, now):
         return now

@@ -19,13 +19,14 @@ from manager.orchestration.orchestrator.slots import (
     unreachable,
     why_it_must_leave,
 )
-from manager.serving import IMAGE_FIRST, kept_predecessor
+from manager.serving import kept_predecessor
 from manager.view import View
 from shoal.model.capabilities import Capability
 from shoal.model.changes import NOTHING, Create, Decision, Group, Update
 from shoal.model.ids import IdSource, ServiceID, TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 
 Obstructed = Callable[[View, Sequence[Task], datetime], Container[TaskID]]
 """Returns those pending tasks that may get a node only after their old tasks have stopped."""
@@ -46,7 +47,7 @@ def create_beside(
     make: TaskMaker, slot_key: SlotKey, old: Task, delay: timedelta = timedelta()
 ) -> Create:
     """Return a slot's new task, which is prepared while the old one runs."""
-    created = make.create(slot_key, old, delay=delay, reason=IMAGE_FIRST)
+    created = make.create(slot_key, old, delay=delay, reason=Why.IMAGE_FIRST().text)
     return Create(replace(created.object, desired_state=TaskState.READY))
 
 

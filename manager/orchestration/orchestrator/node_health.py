@@ -20,6 +20,7 @@ from shoal.model.defaults import DEFAULT_HEARTBEAT, heartbeat_interval
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
+from shoal.model.stored_causes import Why, parse_cause
 
 RECONNECT_MARGIN = timedelta(seconds=1.5)
 """Added to two heartbeats (an agent's timeout for its manager) to get the grace period.
@@ -43,12 +44,6 @@ MASS_SILENCE_LIMIT = timedelta(seconds=60)
 """The grace period while most nodes (at least two) have lost their sessions. Without it, a
 partitioned leader would move all tasks to its own node.
 """
-MASS_SILENCE_MESSAGE = (
-    "most nodes lost their sessions at once, so the managers may be cut off; "
-    f"its tasks are replaced after {MASS_SILENCE_LIMIT.seconds} s"
-)
-NO_RESPONSE_MESSAGE = "its host does not respond"
-"""The message of a node in its grace period whose host has failed the probe."""
 RECONNECT_SPREAD = timedelta(seconds=15)
 """How far apart agents may reconnect after an outage, because of their backoff."""
 LATE_RETURN = timedelta(seconds=0.5)
@@ -80,7 +75,7 @@ def in_grace_period(node: Node) -> bool:
 
 def awaits_probe(node: Node) -> bool:
     """Whether a node is in its grace period, and its host has not failed a probe."""
-    is_silent = node.message in (NO_RESPONSE_MESSAGE, MASS_SILENCE_MESSAGE)
+    is_silent = parse_cause(node.message).kind in (Why.NO_RESPONSE, Why.MASS_SILENCE)
     return in_grace_period(node) and bool(node.addr) and not is_silent
 
 
@@ -128,9 +123,12 @@ def _after_grace_period(view: View, node: Node, lost_at: datetime, now: datetime
     limit = lost_at + MASS_SILENCE_LIMIT + view.stalled_since(lost_at)
     if now < limit and _are_most_nodes_silent(view, lost_at, now):
         wake_at = min(now + cluster_grace_period(view), limit)
-        if node.message == MASS_SILENCE_MESSAGE:
+        if parse_cause(node.message).kind is Why.MASS_SILENCE:
             return Decision(wake_at=wake_at)
-        waiting = msgspec.structs.replace(node, updated_at=now, message=MASS_SILENCE_MESSAGE)
+        why = Why.MASS_SILENCE(
+            detail=f"its tasks are replaced after {MASS_SILENCE_LIMIT.seconds} s"
+        )
+        waiting = msgspec.structs.replace(node, updated_at=now, message=why.text)
         return Decision(
             groups=(Group((Update(waiting),), "most nodes are silent"),), wake_at=wake_at
         )

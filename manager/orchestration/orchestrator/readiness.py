@@ -4,8 +4,6 @@ A task with a health check is RUNNING only once it is healthy, and is stopped if
 unhealthy. The member of a cluster may keep running, and then counts as not running yet.
 """
 
-import re
-
 import msgspec
 
 from manager.orchestration.orchestrator.global_nodes import eligible_nodes
@@ -24,13 +22,14 @@ from manager.start_failures import is_blamed_on_node
 from manager.view import View, is_stopped
 from shoal.model.defaults import Mode, is_job, job_size, mode_of
 from shoal.model.objects import Service, Task
-from shoal.model.states import UNHEALTHY, TaskState, UpdateState
+from shoal.model.states import TaskState, UpdateState
+from shoal.model.stored_causes import HEALTH_FAILURES, Why, parse_cause
 
 PAUSED = (UpdateState.PAUSED, UpdateState.ROLLBACK_PAUSED)
 IN_PROGRESS = (UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED)
 CRASHES = 3
 """After this many exits, a spec has failed."""
-NO_NODE = "no active node matches its placement constraints"
+NO_NODE = Why.NO_NODE().text
 
 
 class Readiness(msgspec.Struct, kw_only=True):
@@ -139,9 +138,13 @@ def trouble_of(task: Task) -> str:
     """Describe why a task has exited or is not running yet."""
     if task.status.state is TaskState.COMPLETE:
         return 'exited with status 0, but must keep running unless it has restart: "no"'
-    if task.status.err.endswith(UNHEALTHY):
+    cause = parse_cause(task.status.err)
+    if cause.kind in HEALTH_FAILURES:
         return "its health check fails"
-    if unknown := re.match(r"there is no (shoal\.run\.[\w-]+):", task.status.err):
-        return f"Shoal on its node is too old for {unknown[1]}: upgrade it"
-    error = re.sub(r"^task: non-zero exit \((\d+)\)", r"exited with status \1", task.status.err)
-    return error or f"its task is still {task.status.state.api_name}"
+    if cause.kind is Why.UNKNOWN_RUN_OPTION:
+        return f"Shoal on its node is too old for shoal.run.{cause.subject}: upgrade it"
+    if cause.kind in (Why.EXITED, Why.EXITED_BECAUSE):
+        return f"exited with status {cause.subject}" + (
+            f": {cause.inner}" if cause.inner else ""
+        )
+    return task.status.err or f"its task is still {task.status.state.api_name}"

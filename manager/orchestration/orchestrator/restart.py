@@ -38,7 +38,7 @@ from manager.orchestration.orchestrator.slots import (
 )
 from manager.orchestration.orchestrator.start_first_pairs import is_running, tasks_to_stop
 from manager.orchestration.orchestrator.update_rules import starts_first
-from manager.serving import IMAGE_FIRST, kept_predecessor
+from manager.serving import kept_predecessor
 from manager.sidecars import why_owner_is_gone
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.stop_times import stop_limit
@@ -48,7 +48,8 @@ from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import moves_start_first, restart_rule
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Task
-from shoal.model.states import Availability, TaskState, ended_with_host
+from shoal.model.states import Availability, TaskState
+from shoal.model.stored_causes import Why, ended_with_host, parse_cause
 
 TOO_MANY = "one task too many in its slot"
 
@@ -128,7 +129,7 @@ def _finish_replacement(
             slot_key, living[0], start_first=True, delay=delay, reason=_restart_reason(last)
         )
         changes.append(created)
-    elif due and last.reason == IMAGE_FIRST and delay is not None:
+    elif due and parse_cause(last.reason).kind is Why.IMAGE_FIRST and delay is not None:
         changes.append(create_beside(make, slot_key, living[0], delay))
     return [Group(tuple(changes), "finish the replacement of a task")]
 
@@ -292,7 +293,7 @@ def _earliest_start(view: View, task: Task, now: datetime) -> datetime:
     if before is None or not stopping(before) or unreachable(view, before):
         return earliest
     since = task.created_at
-    if task.reason == IMAGE_FIRST:  # the old task was stopped later
+    if parse_cause(task.reason).kind is Why.IMAGE_FIRST:  # the old task was stopped later
         since = max(since, task.start_after or since, last_change_of(before, now))
     return max(earliest, since + stop_limit(view, before.service_spec))
 

@@ -17,7 +17,6 @@ from datetime import datetime
 import msgspec
 
 from manager.orchestration.orchestrator.app_rollbacks import (
-    BY_FAILURE,
     RESUMES,
     awaited_tasks,
     is_restoring,
@@ -48,7 +47,7 @@ from manager.orchestration.orchestrator.update_rules import (
     rule_of,
     starts_first,
 )
-from manager.serving import AT_ONCE, kept_predecessor
+from manager.serving import kept_predecessor
 from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.constraints import first_unmet
@@ -58,6 +57,7 @@ from shoal.model.objects import Service, Task, UpdatedSlot, UpdateProgress, Upda
 from shoal.model.spec.network import HOST_NETWORK
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, TaskState, UpdateState
+from shoal.model.stored_causes import Why, parse_cause
 
 TasksBySlot = dict[SlotKey, list[Task]]
 _IN_PROGRESS = frozenset({UpdateState.UPDATING, UpdateState.ROLLBACK_STARTED})
@@ -220,7 +220,7 @@ class _Step:
         self._status: UpdateStatus = make.service.update_status
         self._rollback = rolls_back(self._service)
         self._rule = rule_of(self._service)
-        self._is_at_once = self._status.message == AT_ONCE
+        self._is_at_once = parse_cause(self._status.message).kind is Why.AT_ONCE
         self._now = make.now
         self._monitor = SlotMonitor(make.view, self._rule, outdated, make.now)
 
@@ -311,7 +311,7 @@ class _Step:
         if kept is not None and not start_first:
             created = create_beside(self._make, slot_key, kept)
         elif kept is not None:
-            reason = AT_ONCE if self._is_at_once else "update"
+            reason = Why.AT_ONCE().text if self._is_at_once else "update"
             created = self._make.create(slot_key, kept, start_first=True, reason=reason)
         else:
             alive = [task for task in wanted if not task.ended]
@@ -354,27 +354,25 @@ class _Step:
 
     def _apply_failure_action(self, task: TaskID) -> Service | None:
         """Return the service with its update paused or rolled back; None to continue."""
-        why = f"{BY_FAILURE} {task}"
         if self._rule.failure_action is FailureAction.CONTINUE:
             return None
         if lacks_restored_data(self._make.view, self._service):
             return None
         resumes = RESUMES if is_restoring(self._make.view, self._service) else ""
         if resumes and not self._rollback:
-            message = f"update paused {why}{resumes}"
+            message = Why.UPDATE_PAUSED(detail=task + resumes).text
             return self._with_status(UpdateState.PAUSED, message, self._progress)
         if self._rollback:
-            message = f"rollback paused {why}{resumes}"
+            message = Why.ROLLBACK_PAUSED(detail=task + resumes).text
             return self._with_status(UpdateState.ROLLBACK_PAUSED, message, self._progress)
         previous = fallback_spec(self._make.view, self._service)
         if self._rule.failure_action is FailureAction.ROLLBACK and previous is not None:
             missing = _missing_reference(self._make.view, previous)
             if missing:
-                message = (
-                    f"update paused {why}; it cannot be rolled back: {missing} was removed"
-                )
+                detail = f"{task}; it cannot be rolled back: {missing} was removed"
+                message = Why.UPDATE_PAUSED(detail=detail).text
                 return self._with_status(UpdateState.PAUSED, message, self._progress)
-            message = f"update rolled back {why}"
+            message = Why.ROLLED_BACK(detail=task).text
             back = self._with_status(UpdateState.ROLLBACK_STARTED, message, self._progress)
             return msgspec.structs.replace(
                 back,
@@ -383,7 +381,9 @@ class _Step:
                 previous_spec=None,
                 previous_spec_version=0,
             )
-        return self._with_status(UpdateState.PAUSED, f"update paused {why}", self._progress)
+        return self._with_status(
+            UpdateState.PAUSED, Why.UPDATE_PAUSED(detail=task).text, self._progress
+        )
 
 
 def next_deadline(view: View, service: Service) -> datetime | None:

@@ -34,9 +34,9 @@ from shoal.model.shutdowns import (
     RETURN_TIME,
     NodeShutdown,
     Stage,
-    shutdown_reason,
 )
 from shoal.model.states import NodeState, TaskState
+from shoal.model.stored_causes import Why
 
 STOP_AFTER = timedelta(seconds=MOVE_SECONDS - 15)
 """When unfinished moves are given up, so that their tasks still leave rotation in time."""
@@ -119,14 +119,14 @@ def _begin(record: NodeShutdown | None, node: Node, boot_id: str, now: datetime)
         began_at=now,
     )
     if record is None:
-        return _deciding(insert(new), reason=shutdown_reason(node.name))
+        return _deciding(insert(new), reason=Why.SHUTTING_DOWN(node.name).text)
     if record.boot_id != boot_id:
         new = replace(new, guard=record.guard)
     elif record.began_at is None or is_in_future(record.began_at, now):
         new = replace(record, began_at=now, updated_at=now)
     else:
         return NOTHING
-    return _deciding(Update(new), reason=shutdown_reason(node.name))
+    return _deciding(Update(new), reason=Why.SHUTTING_DOWN(node.name).text)
 
 
 def advance(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -224,7 +224,7 @@ def _is_proxy(task: Task) -> bool:
 
 
 def _stops(tasks: list[Task], node: Node, now: datetime) -> Iterator[Update]:
-    reason = shutdown_reason(node.name)
+    reason = Why.SHUTTING_DOWN(node.name).text
     for task in tasks:
         yield Update(
             replace(task, desired_state=TaskState.SHUTDOWN, updated_at=now, reason=reason)

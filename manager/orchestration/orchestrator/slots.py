@@ -16,17 +16,11 @@ from shoal.model.defaults import endpoint_of, restart_rule
 from shoal.model.errors import InvalidArgument
 from shoal.model.objects import Node, Service, Task
 from shoal.model.run_options import run_options
-from shoal.model.shutdowns import REBOOTING
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import TaskSpec
-from shoal.model.states import (
-    Availability,
-    NodeState,
-    RestartCondition,
-    TaskState,
-    ended_with_host,
-)
+from shoal.model.states import Availability, NodeState, RestartCondition, TaskState
+from shoal.model.stored_causes import Why, ended_with_host, parse_cause
 
 SlotKey = tuple[int, str]
 """(slot number, "") in replicated services, (0, node id) in global ones."""
@@ -73,7 +67,8 @@ def stopping(task: Task) -> bool:
 
 def awaits_reboot(task: Task) -> bool:
     """Whether the task has no node, and one that is rebooting may take it."""
-    return task.status.state is TaskState.PENDING and REBOOTING in task.status.err
+    rebooting = parse_cause(task.status.err).find(Why.REBOOTING, Why.WAITS_FOR_REBOOT)
+    return task.status.state is TaskState.PENDING and rebooting is not None
 
 
 def why_it_must_leave(view: View, task: Task) -> str | None:

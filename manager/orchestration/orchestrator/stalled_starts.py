@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.app_rollbacks import is_restoring
 from manager.orchestration.orchestrator.clock_skew import last_change_of
-from manager.start_failures import STALLED, has_spare_try
+from manager.start_failures import has_spare_try
 from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Decision, Group, Update
@@ -17,7 +17,8 @@ from shoal.model.defaults import DEFAULT_UPDATE_DEADLINE, is_job
 from shoal.model.ids import IdSource, ServiceID
 from shoal.model.objects import Service, Task
 from shoal.model.rollouts import AppRollout
-from shoal.model.states import WILL_RETRY, TaskState
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.local_volumes import local_volumes
 
 RETRY_TIME = timedelta(seconds=20)
@@ -39,7 +40,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if (due := since + patience + view.stalled_since(since)) > now:
             wakes.append(due)
             continue
-        why = STALLED + (task.status.err or "no progress")
+        why = Why.STALLED(detail=task.status.err or "no progress").text
         change = Update(replace(task, moves=why, updated_at=now))
         groups.append(Group((change,), why, unchanged_statuses=(task.id,)))
     return Decision(groups=tuple(groups), wake_at=min(wakes, default=None))
@@ -57,7 +58,7 @@ def _patience(view: View, service: Service, task: Task) -> timedelta | None:
     last = TaskState.PREPARING if is_job(service.spec) else TaskState.STARTING
     if not task.wanted or not task.slot or task.moves or status.state > last:
         return None
-    is_retrying = status.message.startswith(WILL_RETRY)
+    is_retrying = parse_cause(status.message).kind is Why.WILL_RETRY
     if is_retrying and has_spare_try(view, task):
         return RETRY_TIME
     if (is_retrying or status.state is TaskState.PREPARING) and is_restoring(view, service):

@@ -11,11 +11,12 @@ from msgspec.structs import replace
 from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.new_tasks import TaskMaker
 from manager.orchestration.orchestrator.start_first_pairs import has_standby
-from manager.serving import STANDS_BY, stands_by
+from manager.serving import stands_by
 from manager.view import View
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import DEFAULT_MONITOR
 from shoal.model.ids import IdSource, ServiceID
+from shoal.model.stored_causes import Why
 
 STANDBY = DEFAULT_MONITOR - timedelta(seconds=1)
 """Leaves the old tasks a second to stop before the update completes."""
@@ -36,7 +37,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
             if stands_by(task):
                 changes.append(Update(replace(task, reason="serves again", updated_at=now)))
         elif not stands_by(task) or is_in_future(task.updated_at, now):
-            changes.append(Update(replace(task, reason=STANDS_BY, updated_at=now)))
+            changes.append(Update(replace(task, reason=Why.STANDS_BY().text, updated_at=now)))
             wakes.append(now + STANDBY)
         elif now < task.updated_at + STANDBY:
             wakes.append(task.updated_at + STANDBY)

@@ -20,10 +20,11 @@ from manager.orchestration.orchestrator.slots import (
     why_it_must_leave,
 )
 from manager.orchestration.orchestrator.update_rules import starts_first
-from manager.serving import AT_ONCE, kept_predecessor, stands_by
+from manager.serving import kept_predecessor, stands_by
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 
 
 def is_running(make: TaskMaker, task: Task) -> bool:
@@ -38,7 +39,7 @@ def can_stay(make: TaskMaker, task: Task) -> bool:
 
 def has_standby(make: TaskMaker, task: Task) -> bool:
     """Whether the task runs, and `standby` decides when the one that it replaces stops."""
-    is_of_rollback = task.reason == AT_ONCE and task.wanted
+    is_of_rollback = parse_cause(task.reason).kind is Why.AT_ONCE and task.wanted
     return is_of_rollback and is_running(make, task) and not make.is_outdated(task)
 
 

@@ -16,6 +16,7 @@ from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
 from shoal.model.replication.records import COPIES, Phase, VolumeRecord
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.copies_label import initial_size, labels_of
 from shoal.model.volumes.local_volumes import volume_mounts
 
@@ -48,8 +49,8 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         if not isinstance(made, str):
             groups.append(Group(tuple(made), f"create replicated volume {', '.join(names)}"))
             break
-        why = f"cannot create replicated volume {', '.join(names)}: {made}"
-        groups += keep_pending(task, why, now)
+        cause = Why.VOLUME_NOT_CREATED(", ".join(names), inner=parse_cause(made))
+        groups += keep_pending(task, cause, now)
     return Decision(groups=tuple(groups))
 
 
@@ -116,8 +117,10 @@ def _among(view: View, choices: Sequence[NodeID], new: Sequence[NewVolume]) -> F
     return lambda _demand, node, _load: (
         None
         if node.id in choices
-        else nodes.why_not_for_copies(view, node, sizes, specs)
-        or "the other replicated volumes of its services are on another node"
+        else Why.OTHER(
+            nodes.why_not_for_copies(view, node, sizes, specs)
+            or "the other replicated volumes of its services are on another node"
+        )
     )
 
 

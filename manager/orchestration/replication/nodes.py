@@ -59,7 +59,7 @@ def has_complete_copy(view: View, node: NodeID, record: VolumeRecord) -> bool:
 def obstacle(view: View, node: Node, size: int) -> str:
     """Return why a node cannot take copies of `size` bytes now, or ""."""
     if why := filters.ready(filters.demand_of(ServiceSpec(), {}), node, Load(view)):
-        return why
+        return why.text
     if (report := replication_of(view, node.id)) is None:
         return "its version of Shoal has no replicated volumes; upgrade it"
     if report.obstacle:

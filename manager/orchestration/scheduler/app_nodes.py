@@ -34,35 +34,34 @@ from shoal.model.apps.versions import app_of
 from shoal.model.host_paths import is_spread
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
-from shoal.model.shutdowns import REBOOTING, NodeShutdown
+from shoal.model.shutdowns import NodeShutdown
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, TaskState
+from shoal.model.stored_causes import StoredCause, Why
 from shoal.model.volumes.local_volumes import local_volumes
 
-FOR_SIDECARS = "with its sidecars, "
-"""Prefixes the reason for rejecting a node on which an owner's sidecars cannot run."""
-Refused = Callable[[NodeID], str]
-"""Returns why a node cannot run the task; "" if it can."""
+Refused = Callable[[NodeID], StoredCause | None]
+"""Returns why a node cannot run the task, if it cannot."""
 
 
 class Choice(NamedTuple):
     """The candidate nodes for one task; `wait`, if set, says why there are none."""
 
-    wait: str = ""
+    wait: StoredCause | None = None
     only: frozenset[NodeID] | None = None
     lacking: Mapping[NodeID, str] = {}
     missing_addresses: Mapping[NodeID, str] = {}
 
-    def filter(self, demand: Demand, node: Node, load: Load) -> str | None:
+    def filter(self, demand: Demand, node: Node, load: Load) -> StoredCause | None:
         """Scheduler filter: return why this choice excludes a node, or None."""
         del demand, load
         if (address := self.missing_addresses.get(node.id)) is not None:
-            return f"node does not have the IP address {address}"
+            return Why.OTHER(f"node does not have the IP address {address}")
         if (path := self.lacking.get(node.id)) is not None:
-            return f"host path {path} was missing or empty at the last deploy"
+            return Why.OTHER(f"host path {path} was missing or empty at the last deploy")
         if self.only is not None and node.id not in self.only:
-            return "the app's host paths or other services are on another node"
+            return Why.OTHER("the app's host paths or other services are on another node")
         return None
 
 
@@ -103,18 +102,19 @@ class AppNodes:
         missing = port_nodes.missing_addresses(view, spec, creates_volumes=is_new)
         awaited: dict[NodeID, Task] = {}
 
-        def lasting_refusal(node: NodeID) -> str:
+        def lasting_refusal(node: NodeID) -> StoredCause | None:
             why = refused(node)
             if node in missing:
-                return why or f"node does not have the IP address {missing[node]}"
-            if old := port_nodes.task_in_the_way(view, task, node, why):
+                return why or Why.OTHER(f"node does not have the IP address {missing[node]}")
+            if why and (old := port_nodes.task_in_the_way(view, task, node, why)):
                 awaited[node] = old
-            return "" if old else why
+                return None
+            return why
 
         choice = self._choose(task, lasting_refusal, volumes, avoided)
         if choice.only and choice.only <= awaited.keys():
             old = awaited[min(choice.only)]
-            return Choice(wait=f"waits for task {old.id} to stop, to keep its ports' node")
+            return Choice(wait=Why.WAITS_FOR_TASK(old.id, "to stop, to keep its ports' node"))
         return choice._replace(missing_addresses=missing)
 
     def _choose(
@@ -203,10 +203,8 @@ class AppNodes:
         nodes = choice.only or (node.id for node in self._view.nodes())
         if free := frozenset(node for node in nodes if not peers[node] and not refused(node)):
             return choice._replace(only=free)
-        return Choice(
-            wait=f"waits for node {home.name} ({REBOOTING}), since no node"
-            " without a member of its cluster can run it"
-        )
+        why = "since no node without a member of its cluster can run it"
+        return Choice(Why.WAITS_FOR_NODE(detail=why, refusals=((home.name, Why.REBOOTING()),)))
 
     def _group(self, task: Task) -> NodeGroup | None:
         """Return the task's co-location group; None for sidecars and spread services."""
@@ -223,27 +221,27 @@ class AppNodes:
         assigned = (self._assigned.get(name, ()) for name in group.services)
         return self._running[group.services].union(*assigned)
 
-    def _wait(self, spec: ServiceSpec, group: NodeGroup, home: NodeID, refused: Refused) -> str:
+    def _wait(
+        self, spec: ServiceSpec, group: NodeGroup, home: NodeID, refused: Refused
+    ) -> StoredCause | None:
         node = self._view.node(home)
         if node is None or not meets_constraints(spec, node) or not (why := refused(home)):
-            return ""
+            return None
         hostname = node.name
         if spec.name in group.linked:
             if is_abandoned(self._view, spec, home, hostname):
-                return ""
+                return None
             reason = "where the services are with which it shares data"
         elif (
             can_abandon(spec, node)
-            or why.startswith(FOR_SIDECARS)
+            or why.kind in (Why.FOR_SIDECARS, Why.FOR_ONE_SIDECAR)
             or is_shutting_down(self._view, home)
         ):
-            return ""
+            return None
         else:
             reason = "on which the app keeps it"
-        return (
-            f"waits for node {hostname} ({why}), {reason}; to run it elsewhere, name another"
-            " node in deploy.placement.constraints"
-        )
+        fix = "to run it elsewhere, name another node in deploy.placement.constraints"
+        return Why.WAITS_FOR_NODE(detail=f"{reason}; {fix}", refusals=((hostname, why),))
 
 
 def _rebooting_home(view: View, task: Task) -> Node | None:
@@ -273,10 +271,11 @@ def _why_not_at_pin(
     pins: Mapping[NodeID, Sequence[PathRule]],
     refused: Refused,
     volumes: frozenset[NodeID] | None,
-) -> str:
+) -> StoredCause | None:
     for other, rules in pins.items():
         if other != node:
-            return f"its host path {rules[0].path} is on {', '.join(rules[0].nodes.values())}"
+            hosts = ", ".join(rules[0].nodes.values())
+            return Why.OTHER(f"its host path {rules[0].path} is on {hosts}")
     if volumes is not None and node not in volumes:
-        return "its volumes are on another node"
+        return Why.OTHER("its volumes are on another node")
     return refused(node)

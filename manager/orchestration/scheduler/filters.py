@@ -19,10 +19,10 @@ from shoal.model.node_platforms import platform_name, platform_of, supports
 from shoal.model.objects import Node, NodeDescription
 from shoal.model.plugins import LOG, PROBLEM, VOLUME, is_volume_plugin, reported, short_name
 from shoal.model.resources import missing_resource, reservations_of
-from shoal.model.shutdowns import REBOOTING
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, Platform, Resources, TaskSpec
 from shoal.model.states import Availability, NodeState
+from shoal.model.stored_causes import StoredCause, Why
 
 _NO_DESCRIPTION = NodeDescription()
 _NO_PLACEMENT = Placement()
@@ -81,34 +81,34 @@ def _plugins_of(task: TaskSpec) -> tuple[str, ...]:
     return tuple(map(short_name, names))
 
 
-Filter = Callable[[Demand, Node, Load], str | None]
+Filter = Callable[[Demand, Node, Load], StoredCause | None]
 
 
-def ready(demand: Demand, node: Node, load: Load) -> str | None:
+def ready(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The node is ready, has a session, and is not paused, drained or shutting down."""
     del demand
     if node.spec.availability == Availability.ACTIVE and load.is_shutting_down(node.id):
-        return REBOOTING
+        return Why.REBOOTING()
     if node.state is not NodeState.READY:
-        return f"node is {node.state.value}"
+        return Why.OTHER(f"node is {node.state.value}")
     if node.lost_since is not None:
-        return "node has lost its session"
+        return Why.OTHER("node has lost its session")
     match node.spec.availability:
         case Availability.PAUSE:
-            return "node is paused"
+            return Why.OTHER("node is paused")
         case Availability.DRAIN:
-            return "node is drained"
+            return Why.OTHER("node is drained")
         case _:
             return None
 
 
-def subnet(demand: Demand, node: Node, load: Load) -> str | None:
+def subnet(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The node has a subnet for the addresses of its tasks."""
     del demand, load
-    return None if node.subnet else "no free subnet in the cluster's node pool"
+    return None if node.subnet else Why.OTHER("no free subnet in the cluster's node pool")
 
 
-def resources(demand: Demand, node: Node, load: Load) -> str | None:
+def resources(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The node has enough free CPU, memory and generic resources for the reservations."""
     wanted = demand.resources
     if not (wanted.nano_cpus or wanted.memory_bytes or wanted.generic_resources):
@@ -118,46 +118,46 @@ def resources(demand: Demand, node: Node, load: Load) -> str | None:
     )
 
 
-def constraints(demand: Demand, node: Node, load: Load) -> str | None:
+def constraints(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The node matches every placement constraint."""
     del load
     if demand.invalid_placement:
-        return demand.invalid_placement
+        return Why.OTHER(demand.invalid_placement)
     unmet = first_unmet(demand.constraints, node)
-    return f"constraint {unmet.text}" if unmet is not None else None
+    return Why.CONSTRAINT(unmet.text) if unmet is not None else None
 
 
-def platform(demand: Demand, node: Node, load: Load) -> str | None:
+def platform(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The image supports the node's operating system and architecture."""
     del load
     if not demand.platforms or supports(demand.platforms, has := platform_of(node)):
         return None
-    return f"image is not made for {platform_name(has)}"
+    return Why.OTHER(f"image is not made for {platform_name(has)}")
 
 
-def plugins(demand: Demand, node: Node, load: Load) -> str | None:
+def plugins(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The node has the task's volume and log plugins, matched by name only."""
     del load
     for name in demand.plugins:
         if name not in reported(node, VOLUME, LOG):
             problem = reported(node, PROBLEM).get(name)
-            return f"missing plugin {name}" + (f": {problem}" if problem else "")
+            return Why.OTHER(f"missing plugin {name}" + (f": {problem}" if problem else ""))
     return None
 
 
-def host_port(demand: Demand, node: Node, load: Load) -> str | None:
+def host_port(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The task's host-mode ports are free on the node."""
     for port in sorted(demand.host_ports):
         if load.holds_port(node.id, port):
-            return f"host-mode port {port[1]}/{port[0]} in use"
+            return Why.PORT_IN_USE(str(port[1]), port[0])
     return None
 
 
-def max_replicas(demand: Demand, node: Node, load: Load) -> str | None:
+def max_replicas(demand: Demand, node: Node, load: Load) -> StoredCause | None:
     """The node has fewer tasks of this spec than `MaxReplicas`; older specs do not count."""
     del load
     if demand.max_replicas and demand.tasks_per_node.get(node.id, 0) >= demand.max_replicas:
-        return f"max replicas per node ({demand.max_replicas}) reached"
+        return Why.MAX_REPLICAS(str(demand.max_replicas))
     return None
 
 

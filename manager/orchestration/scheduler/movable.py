@@ -24,6 +24,7 @@ from shoal.model.rebalancing import RebalancedServices, TaskMoves
 from shoal.model.rollouts import AppRollout
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.sidecars import is_sidecar
+from shoal.model.stored_causes import Why
 
 
 def takes_part(view: View, service: Service) -> bool:
@@ -102,7 +103,7 @@ def nodes_with_room(view: View, tasks: Sequence[Task]) -> list[Node]:
     }
     suitable = set(nodes)
     if apps.has_rules(task):
-        choice = apps.choose(task, lambda node: "" if node in nodes else "no room", None)
+        choice = apps.choose(task, lambda n: None if n in nodes else Why.OTHER("no room"), None)
         allowed = (n for n in nodes.values() if choice.filter(demand, n, load) is None)
         suitable = set() if choice.wait else {node.id for node in allowed}
     if view.sidecars_of(task.service_spec.name):

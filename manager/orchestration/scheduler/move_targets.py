@@ -9,7 +9,8 @@ from manager.view import View
 from shoal.model.ids import NodeID, ServiceID
 from shoal.model.objects import Node, Task
 from shoal.model.rebalancing import Move, TaskMoves
-from shoal.model.states import TaskState, ended_with_host
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import StoredCause, Why, ended_with_host
 
 
 def target_of(view: View, task: Task) -> NodeID | None:
@@ -55,8 +56,8 @@ def only_on(*nodes: NodeID) -> Filter:
     """Return a filter that refuses all other nodes."""
     allowed = frozenset(nodes)
 
-    def check(demand: Demand, node: Node, load: Load) -> str | None:
+    def check(demand: Demand, node: Node, load: Load) -> StoredCause | None:
         del demand, load
-        return None if node.id in allowed else "the task moves to another node"
+        return None if node.id in allowed else Why.OTHER("the task moves to another node")
 
     return check

@@ -8,13 +8,12 @@ from manager.orchestration.scheduler.filters import demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
 from manager.orchestration.scheduler.replicated_volumes import replicated
-from manager.orchestration.scheduler.schedule import SchedulingPass
+from manager.orchestration.scheduler.schedule import SchedulingPass, assigned_nodes
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, pinned_volumes
 from manager.serving import kept_predecessor
 from manager.view import View
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Task
-from shoal.model.states import TaskState
 
 
 def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[TaskID]:
@@ -29,12 +28,8 @@ def obstructed_tasks(view: View, tasks: Sequence[Task], now: datetime) -> set[Ta
     tasks = [task for task in tasks if (task.node_id in nodes if task.node_id else nodes)]
     if not tasks:
         return set()
-    placed = {  # their errors are outdated
-        change.object.id
-        for group in SchedulingPass(view, now).schedule_or_report_failure(tasks)
-        for change in group.changes
-        if isinstance(change.object, Task) and change.object.status.state is TaskState.ASSIGNED
-    }
+    groups = SchedulingPass(view, now).schedule_or_report_failure(tasks)
+    placed = assigned_nodes(groups, tasks)  # their errors are outdated
     return {task.id for task in tasks if task.id not in placed}
 
 

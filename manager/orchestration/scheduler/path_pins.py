@@ -1,6 +1,7 @@
 """Looks up the host paths that pin a service to a node, and explains the pin. Pure."""
 
 from collections.abc import Sequence
+from functools import partial
 from shlex import join
 
 from manager.orchestration.scheduler.volume_claims import is_abandoned
@@ -16,10 +17,8 @@ from shoal.model.ids import NodeID
 from shoal.model.shoal_labels import ABANDON_VOLUMES, PIN_VOLUMES, abandoned_hosts, is_on
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import NodeState
+from shoal.model.stored_causes import NO_ROOM, StoredCause, Why
 from shoal.model.volumes.local_volumes import local_volumes
-
-NO_ROOM = ("host-mode port", "not enough")
-"""Begins the refusals of a node that end when another task stops."""
 
 
 def placement_of(view: View, spec: ServiceSpec) -> AppPlacement | None:
@@ -89,16 +88,19 @@ def _is_new(view: View, spec: ServiceSpec) -> bool:
     return not any(map(has_started, tasks))
 
 
-def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal: str) -> str:
+def why_pinned(
+    view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal: StoredCause
+) -> StoredCause:
     """Explain why a task waits for its pinned node, and how to run it elsewhere."""
     identity, hostname = next(iter(pins[0].nodes.items()))
     node = node_of_copy(view, identity, hostname)
     paths = ", ".join(rule.path for rule in pins)
-    if refusal.startswith(NO_ROOM) and not local_volumes(spec) and _is_new(view, spec):
-        return (
-            f"waits for host path {paths} on {hostname} ({refusal}); make room there, or, if"
-            " the service may run on any node with that node's own files, deploy it with the"
-            f" label {PIN_VOLUMES}=false"
+    waits = partial(Why.WAITS_FOR_PATH, paths, refusals=((hostname, refusal),))
+    lacks_room = refusal.find(*NO_ROOM, Why.PORT_IN_USE)
+    if lacks_room and not local_volumes(spec) and _is_new(view, spec):
+        return waits(
+            "make room there, or, if the service may run on any node with that node's own"
+            f" files, deploy it with the label {PIN_VOLUMES}=false"
         )
     how = "to move the service, copy the data to the same path on another node (rsync -a)"
     if node is None or node.state is NodeState.DOWN:
@@ -107,8 +109,7 @@ def why_pinned(view: View, spec: ServiceSpec, pins: Sequence[PathRule], refusal:
     if local_volumes(spec):
         empty += " or empty volumes"
         how += ", bring its volumes there (`shoal volume move` or `restore`)"
-    return (
-        f"waits for host path {paths} on {hostname} ({refusal}); {how} and run:"
-        f" {leave_command(spec, pins[0])}; without a copy, that command starts the service with"
-        f" {empty} and without the data on {hostname}"
+    return waits(
+        f"{how} and run: {leave_command(spec, pins[0])}; without a copy, that command starts"
+        f" the service with {empty} and without the data on {hostname}"
     )

@@ -1,5 +1,6 @@
 """Runs the filters over nodes, and explains why no node is suitable. Pure."""
 
+from collections import Counter
 from collections.abc import Sequence
 
 from manager.orchestration.scheduler.filters import (
@@ -17,6 +18,7 @@ from manager.orchestration.scheduler.filters import (
 )
 from manager.orchestration.scheduler.nodeinfo import Load
 from shoal.model.objects import Node
+from shoal.model.stored_causes import StoredCause, Why
 
 ENOUGH_NODES = 500
 """Stop filtering after this many suitable nodes; resume if they fill up."""
@@ -38,26 +40,18 @@ def relevant_filters(demand: Demand) -> tuple[Filter, ...]:
     return tuple(node_filter for node_filter in NODE_FILTERS if asked[node_filter])
 
 
-def refusal(demand: Demand, node: Node, load: Load, filters: Sequence[Filter]) -> str | None:
+def refusal(
+    demand: Demand, node: Node, load: Load, filters: Sequence[Filter]
+) -> StoredCause | None:
     """Return why a node cannot run the tasks; None if it can."""
     for node_filter in filters:
-        sentence = node_filter(demand, node, load)
-        if sentence is not None:
-            return sentence
+        if (why := node_filter(demand, node, load)) is not None:
+            return why
     return None
 
 
-def explain(refusals: Sequence[str]) -> str:
-    """Return one sentence with all refusals, counted, the most frequent first.
-
-    >>> explain(["node is down", "not enough memory", "not enough memory"])
-    'no suitable node (2 of 3: not enough memory; 1 of 3: node is down)'
-    """
-    if not refusals:
-        return "no suitable node (the cluster has no nodes)"
-    counts: dict[str, int] = {}
-    for sentence in refusals:
-        counts[sentence] = counts.get(sentence, 0) + 1
-    ranked = sorted(counts.items(), key=lambda entry: (-entry[1], entry[0]))
-    parts = [f"{count} of {len(refusals)}: {sentence}" for sentence, count in ranked]
-    return f"no suitable node ({'; '.join(parts)})"
+def explain(refusals: Sequence[StoredCause]) -> StoredCause:
+    """Return one cause with all refusals, counted, the most frequent first."""
+    ranked = sorted(Counter(refusals).items(), key=lambda entry: (-entry[1], entry[0].text))
+    counted = tuple((f"{count} of {len(refusals)}", why) for why, count in ranked)
+    return Why.NO_SUITABLE_NODE(refusals=counted) if counted else Why.NO_NODES()

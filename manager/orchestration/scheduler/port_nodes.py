@@ -6,7 +6,6 @@ ports prefers the node that it had, since only there it sees the addresses of it
 
 from collections.abc import Collection, Mapping
 
-from manager.orchestration.scheduler.path_pins import NO_ROOM
 from manager.orchestration.scheduler.volume_claims import can_abandon
 from manager.serving import is_deployed_app
 from manager.start_failures import start_error
@@ -19,6 +18,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Task
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import NO_ROOM, StoredCause, Why
 
 _FAILURES = 3
 """After this many failures on its node, a single replica may try another one."""
@@ -93,14 +93,14 @@ def former_node(view: View, task: Task) -> set[NodeID]:
     return {last.node_id} if failures < _FAILURES or not last.ended else set()
 
 
-def task_in_the_way(view: View, task: Task, node: NodeID, refusal: str) -> Task | None:
+def task_in_the_way(view: View, task: Task, node: NodeID, refusal: StoredCause) -> Task | None:
     """Return the stopping task that this one replaces, if only its stop is awaited there."""
     old = view.task(task.replaces) if task.replaces is not None else None
     is_awaited = (
         old is not None
         and old.node_id == node
         and task.desired_state is TaskState.READY  # until the orchestrator stops waiting
-        and refusal.startswith(NO_ROOM)
+        and refusal.find(*NO_ROOM, Why.PORT_IN_USE)
         and not (old.wanted or old.ended)
         and not can_abandon(task.service_spec, view.node(node))
     )

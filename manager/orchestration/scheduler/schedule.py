@@ -43,11 +43,12 @@ from manager.view import View
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import NOTHING, Change, Decision, Failure, Group, Update
 from shoal.model.constraints import without_constraints
-from shoal.model.ids import IdSource, NodeID, ServiceID
+from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID
 from shoal.model.objects import Node, Task, TaskStatus
 from shoal.model.resources import claim_generic
 from shoal.model.sidecars import is_sidecar
-from shoal.model.states import TaskState, ended_with_host
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import StoredCause, Why, ended_with_host
 
 ASSIGNED_MESSAGE = "scheduler assigned task to node"
 PENDING_MESSAGE = "pending task scheduling"
@@ -99,9 +100,20 @@ def try_placement(
     return None, "the task whose namespaces it joins has no node yet"
 
 
-def keep_pending(task: Task, why: str, now: datetime) -> Iterable[Group]:
+def assigned_nodes(groups: Iterable[Group], tasks: Sequence[Task]) -> dict[TaskID, NodeID]:
+    """Return the nodes to which the scheduler's groups assign these tasks."""
+    own = {task.id for task in tasks}
+    return {
+        task.id: task.node_id
+        for group in groups
+        if isinstance(task := group.changes[0].object, Task) and task.id in own
+        if task.status.state is TaskState.ASSIGNED and task.node_id
+    }
+
+
+def keep_pending(task: Task, cause: StoredCause, now: datetime) -> Iterable[Group]:
     """Keep the task PENDING with a reason; write nothing if it is unchanged."""
-    if task.status.err == why:
+    if task.status.err == (why := cause.text):
         return
     status = TaskStatus(
         state=TaskState.PENDING, timestamp=now, message=f"{PENDING_MESSAGE}: {why}", err=why
@@ -140,7 +152,7 @@ class SchedulingPass:
             yield from self.schedule(tasks)
         except Exception as error:  # noqa: BLE001 - one service's error must not stop the others
             self.failures.append(Failure(tasks[0].service_id, error))
-            why = f"internal error in the scheduler: {error!r}; it is tried again"
+            why = Why.DECIDER_FAILED("the scheduler", repr(error))
             for task in tasks:
                 yield from self._keep_pending(task, why)
 
@@ -179,7 +191,7 @@ class SchedulingPass:
         for task in tasks:
             target = None if self._trial else target_of(self._view, task)
             groups = list(place([task], (*filters, only_on(target)))) if target else []
-            if any(group.reason == ASSIGNED_MESSAGE for group in groups):
+            if assigned_nodes(groups, [task]):
                 yield from groups
             else:
                 others.append(task)
@@ -194,13 +206,13 @@ class SchedulingPass:
     ) -> Iterable[Group]:
         """Place a task that is a sidecar or has sidecars."""
         if (why := self._sidecars.why_owner_is_missing(task)) is not None:
-            yield from self._keep_pending(task, why) if why else ()
+            is_coming = why.kind is Why.WAITS_FOR_OWNER and why.inner is None
+            yield from () if is_coming else self._keep_pending(task, why)
             return
         filters = (self._sidecars.node_filter(task), *filters)
         groups = list(self._place_all([task], demand, filters, tasks_per_node))
         yield from groups
-        is_placed = any(group.reason == ASSIGNED_MESSAGE for group in groups)
-        if not is_placed and is_sidecar(task.service_spec):
+        if not assigned_nodes(groups, [task]) and is_sidecar(task.service_spec):
             yield from self._sidecars.move_owners(task, self._now)
 
     def _place_all(
@@ -252,11 +264,13 @@ class SchedulingPass:
         view, now = self._view, self._now
         return avoided_nodes(view, task, now) | failed_targets(view, task, now)
 
-    def _refused(self, demand: Demand, filters: Sequence[Filter], host: NodeID) -> str:
+    def _refused(
+        self, demand: Demand, filters: Sequence[Filter], host: NodeID
+    ) -> StoredCause | None:
         node = self._view.node(host)
         if node is None:
-            return "node was removed"
-        return refusal(demand, node, self._load, filters) or ""
+            return Why.OTHER("node was removed")
+        return refusal(demand, node, self._load, filters)
 
     def _place_with_volumes(
         self,
@@ -336,7 +350,7 @@ class SchedulingPass:
     ) -> Iterable[Group]:
         """Assign a task that already has its node, if the node can take it."""
         node = self._view.node(task.node_id) if task.node_id is not None else None
-        why = "its node was removed"
+        why = Why.OTHER("its node was removed")
         if node is not None:
             refused = refusal(demand, node, self._load, filters)
             if refused is None:
@@ -366,13 +380,12 @@ class SchedulingPass:
         preferred = (node for node in _rotated(nodes, tasks[0]) if node.id not in avoided)
         last_resort = (node for node in nodes if node.id in avoided)
         enough = len(self._nodes) if readers else ENOUGH_NODES
-        refusals: list[str] = []
+        refusals: list[StoredCause] = []
 
         def refused(node: Node) -> bool:
-            sentence = refusal(demand, node, self._load, filters)
-            if sentence is not None:
-                refusals.append(sentence)
-            return sentence is not None
+            if why := refusal(demand, node, self._load, filters):
+                refusals.append(why)
+            return why is not None
 
         for position, task in enumerate(tasks):
             node = tree.pop_best()
@@ -488,7 +501,7 @@ class SchedulingPass:
                 )
             )
 
-    def _keep_pending(self, task: Task, why: str) -> Iterable[Group]:
+    def _keep_pending(self, task: Task, why: StoredCause) -> Iterable[Group]:
         return keep_pending(task, why, self._now)
 
 

@@ -22,9 +22,10 @@ from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job
 from shoal.model.ids import IdSource, NodeID, ServiceID, TaskID
 from shoal.model.objects import Service, Task, TaskStatus
-from shoal.model.shutdowns import NodeShutdown, Stage, is_shutdown_reason, shutdown_reason
+from shoal.model.shutdowns import NodeShutdown, Stage
 from shoal.model.sidecars import is_sidecar
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why, parse_cause
 
 
 def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
@@ -35,12 +36,12 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
         return NOTHING
     tasks = [task for task in view.tasks_of_node(node.id) if is_living(task)]
     if record is None:
-        marked = (task for task in tasks if is_shutdown_reason(task.moves))
+        marked = (task for task in tasks if parse_cause(task.moves).kind is Why.SHUTTING_DOWN)
         return _marking(marked, "", "its node does not shut down", now)
     if record.stage not in (Stage.MOVING, Stage.MOVED):
         return NOTHING
     free = [task for task in tasks if not task.moves and _is_portable(view, task)]
-    why = shutdown_reason(node.name)
+    why = Why.SHUTTING_DOWN(node.name).text
     return _marking(_with_room_elsewhere(view, free, now), why, why, now)
 
 

@@ -10,7 +10,7 @@ from datetime import datetime
 import msgspec
 from msgspec.structs import replace
 
-from manager.orchestration.scheduler.app_nodes import FOR_SIDECARS, AppNodes
+from manager.orchestration.scheduler.app_nodes import AppNodes
 from manager.orchestration.scheduler.filters import Demand, Filter, demand_of
 from manager.orchestration.scheduler.nodeinfo import Load
 from manager.orchestration.scheduler.pipeline import refusal, relevant_filters
@@ -33,15 +33,10 @@ from shoal.model.defaults import Mode, is_job, job_size, mode_of, replicas_of
 from shoal.model.ids import NodeID, TaskID
 from shoal.model.objects import Node, Service, Task
 from shoal.model.resources import missing_resource
-from shoal.model.sidecars import (
-    WAITS_FOR_OWNER,
-    NamespaceOwners,
-    is_sidecar,
-    network_owner,
-    owner_names,
-)
+from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
 from shoal.model.spec.task import Resources
 from shoal.model.states import NodeState, TaskState
+from shoal.model.stored_causes import StoredCause, Why, parse_cause
 
 
 class _Member(msgspec.Struct, frozen=True):
@@ -74,22 +69,23 @@ class SidecarPlacement:
     def add(self, task: Task, node: Node) -> None:
         self._placed[task.service_id, task.slot] = node.id
 
-    def why_owner_is_missing(self, task: Task) -> str | None:
-        """Say why a sidecar lacks an owner task; "" if one is coming, None if placed."""
+    def why_owner_is_missing(self, task: Task) -> StoredCause | None:
+        """Say why a sidecar lacks an owner task; without `inner` if one is coming."""
         if why := self._why_forbidden(task):
-            return why
+            return Why.OTHER(why)
         for name in owner_names(task.service_spec):
             owners, service = self._candidates(task, name), self._view.service_named(name)
             if any(owner.status.state >= TaskState.ASSIGNED for owner in owners):
                 continue
-            waits = f"{WAITS_FOR_OWNER}{name}, whose namespace it shares"
             if service is None:
-                return f"{waits}: there is no such service"
-            if is_job(service.spec):
-                return f"{waits}: that is a job, which has no sidecars"
-            if not owners:
-                return f"{waits}: it has no task" + (" on this node" if task.node_id else "")
-            return owners[0].status.err and f"{waits}: {owners[0].status.err}"
+                why = "there is no such service"
+            elif is_job(service.spec):
+                why = "that is a job, which has no sidecars"
+            elif not owners:
+                why = "it has no task" + (" on this node" if task.node_id else "")
+            else:
+                why = owners[0].status.err
+            return Why.WAITS_FOR_OWNER(name, inner=parse_cause(why) if why else None)
         return None
 
     def node_filter(self, task: Task) -> Filter:
@@ -103,7 +99,7 @@ class SidecarPlacement:
         refusals = self._refusals(self._members(task))
         return {node.id for node in self._view.nodes() if node.id not in refusals}
 
-    def why_ports_are_busy(self, task: Task, node: Node) -> str | None:
+    def why_ports_are_busy(self, task: Task, node: Node) -> StoredCause | None:
         """Return a wait reason if the slot's old task still uses the owner's network.
 
         With start-first, this happens if the owner's new task failed and only its old one is
@@ -118,7 +114,7 @@ class SidecarPlacement:
             if other.ended or other.slot != task.slot or (is_held_for and stops_first):
                 continue
             if joined_tasks(self._view, other).get(name) in owners:
-                return f"waits for task {other.id} to stop using the network of {name}"
+                return Why.WAITS_FOR_TASK(other.id, f"to stop using the network of {name}")
         return None
 
     def pairing(self, task: Task, node: Node, now: datetime) -> list[Change]:
@@ -166,17 +162,19 @@ class SidecarPlacement:
         tasks = tasks_to_join(self._view, owner, task.slot)
         return [other for other in tasks if task.node_id in (None, other.node_id)]
 
-    def _without_owner(self, task: Task) -> Mapping[NodeID, str]:
-        refusals: dict[NodeID, str] = {}
+    def _without_owner(self, task: Task) -> Mapping[NodeID, StoredCause]:
+        refusals: dict[NodeID, StoredCause] = {}
         for name in owner_names(task.service_spec):
             owners = self._candidates(task, name)
             nodes = {o.node_id for o in owners if o.status.state >= TaskState.ASSIGNED}
             for node in self._view.nodes():
                 if node.id not in nodes:
-                    refusals.setdefault(node.id, f"its task of {name} is on another node")
+                    refusals.setdefault(
+                        node.id, Why.OTHER(f"its task of {name} is on another node")
+                    )
         return refusals
 
-    def _unsuitable(self, task: Task) -> Mapping[NodeID, str]:
+    def _unsuitable(self, task: Task) -> Mapping[NodeID, StoredCause]:
         """Map nodes that cannot run this task's sidecars to the reason.
 
         If that excludes all nodes, the owner runs alone, unless a new volume would pin it
@@ -197,19 +195,19 @@ class SidecarPlacement:
             placed = self._placed.get((member.task.service_id, member.task.slot))
             for anchor in (placed, *(root.node_id for root in _movable_tasks(member))):
                 if anchor in suitable:
-                    why = f"it shares a sidecar with {member.task.service_spec.name}"
+                    why = Why.OTHER(f"it shares a sidecar with {member.task.service_spec.name}")
                     return {node.id: why for node in self._view.nodes() if node.id != anchor}
         return refusals
 
-    def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, str]:
+    def _refusals(self, members: Sequence[_Member]) -> dict[NodeID, StoredCause]:
         """Map each node that cannot run all `members` together to the reason."""
-        nodes, found = list(self._view.nodes()), dict[NodeID, str]()
+        nodes, found = list(self._view.nodes()), dict[NodeID, StoredCause]()
         for member in members:
             required = self._volumes.required(member.task, spreads=False)
             for node in nodes:
                 if node.id not in found and (why := self._refusal(member, node, required)):
-                    found[node.id] = (
-                        f"{FOR_SIDECARS}service {member.task.service_spec.name}: {why}"
+                    found[node.id] = Why.FOR_ONE_SIDECAR(
+                        member.task.service_spec.name, inner=why
                     )
         for node in nodes:
             coming = [member.demand.resources for member in members if not member.is_on(node)]
@@ -218,30 +216,30 @@ class SidecarPlacement:
                 memory_bytes=sum(resources.memory_bytes for resources in coming),
             )
             if why := missing_resource(total, self._load.available(node, generic=False)):
-                found.setdefault(node.id, FOR_SIDECARS + why)
+                found.setdefault(node.id, Why.FOR_SIDECARS(inner=why))
         return found
 
     def _refusal(
         self, member: _Member, node: Node, required: Mapping[str, frozenset[NodeID]]
-    ) -> str | None:
+    ) -> StoredCause | None:
         demand = member.demand
         if member.is_on(node):
             demand = replace(demand, resources=Resources(), host_ports=frozenset())
         for volume, hosts in required.items():
             if node.id not in hosts:
-                return f"volume {volume} is on another node"
+                return Why.OTHER(f"volume {volume} is on another node")
         if self._volumes.why_outdated(member.task, node.id):
-            return "the node has an outdated copy of its volume"
+            return Why.OTHER("the node has an outdated copy of its volume")
         why = refusal(demand, node, self._load, relevant_filters(demand))
         if why or not self._apps.has_rules(member.task):
             return why
         choice = self._apps.choose(
             member.task,
-            lambda other: "" if other == node.id else FOR_SIDECARS,
+            lambda other: None if other == node.id else Why.FOR_SIDECARS(),
             frozenset({node.id}) if required else None,
         )
         if choice.wait:
-            return (
+            return Why.OTHER(
                 "its host paths, or the services that share data with it, are on another node"
             )
         return choice.filter(demand, node, self._load)

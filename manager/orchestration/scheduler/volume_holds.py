@@ -12,13 +12,11 @@ from shoal.model.changes import NOTHING, Decision, Delete, Group, Update
 from shoal.model.ids import IdSource, NodeID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState
+from shoal.model.stored_causes import StoredCause, Why
 from shoal.model.task_context import context_of
 from shoal.model.template import expand
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore
-
-HELD = "waits while volume"
-UNRESTORED = "waits for the data of volume"
 
 
 def mounted_volumes(view: View, task: Task, node: NodeID) -> set[str]:
@@ -49,16 +47,18 @@ def users_of(view: View, volumes: tuple[str, ...], node: NodeID) -> list[Task]:
     ]
 
 
-def why_held(view: View, task: Task, node: NodeID) -> str | None:
+def why_held(view: View, task: Task, node: NodeID) -> StoredCause | None:
     """Return a wait reason if the task's volume is being copied, or is still empty."""
     for hold in view.all_keyed(VolumeHold):
         if node in hold.nodes and (held := mounted_volumes(view, task, node) & {*hold.volumes}):
-            return f"{HELD} {min(held)} is copied"
+            return Why.VOLUME_HELD(min(held))
     reasons = (_why_empty(view, task, node, r) for r in view.all_keyed(UnfinishedRestore))
     return next(filter(None, reasons), None)
 
 
-def _why_empty(view: View, task: Task, node: NodeID, record: UnfinishedRestore) -> str | None:
+def _why_empty(
+    view: View, task: Task, node: NodeID, record: UnfinishedRestore
+) -> StoredCause | None:
     """A node that lacks the volume would create an empty one, so the task waits there too."""
     restore = view.keyed(AppRestore, record.app)
     coming = {v.volume for v in restore.pending} if restore and not restore.has_ended else ()
@@ -67,13 +67,13 @@ def _why_empty(view: View, task: Task, node: NodeID, record: UnfinishedRestore) 
         if not is_empty_here or empty.volume not in mounted_volumes(view, task, node):
             continue
         if empty.volume in coming:
-            return f"{HELD} {empty.volume} is copied"
+            return Why.VOLUME_HELD(empty.volume)
         if empty.has_failed and record.failure is not None:
-            return (
-                f"{UNRESTORED} {empty.volume}, whose restore has failed:"
-                f" {record.failure.error.rstrip('.')}. Restore it again (`shoal status` has the"
-                " commands), or start without the data:"
-                f" {app_command('restore', record.app, ('--start-empty',))}"
+            return Why.UNRESTORED(
+                empty.volume,
+                f"whose restore has failed: {record.failure.error.rstrip('.')}. Restore it"
+                " again (`shoal status` has the commands), or start without the data:"
+                f" {app_command('restore', record.app, ('--start-empty',))}",
             )
     return None
 

@@ -41,9 +41,9 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import Node, Task
 from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import SHARE_VOLUMES, is_on
-from shoal.model.shutdowns import REBOOTING
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import Availability, TaskState
+from shoal.model.stored_causes import StoredCause, Why
 from shoal.model.volumes.local_volumes import (
     is_named_by_node,
     local_volumes,
@@ -119,18 +119,19 @@ class VolumeHosts:
         claims = awaited_volumes(self._view, service, adopted).values()
         return required | {claim.volume: frozenset({self._host_of(claim)}) for claim in claims}
 
-    def why_outdated(self, task: Task, node: NodeID) -> str:
-        """Return why a node's copy of the task's volume is outdated; "" if none is."""
+    def why_outdated(self, task: Task, node: NodeID) -> StoredCause | None:
+        """Return why a node's copy of the task's volume is outdated, if one is."""
         for volume in pinned_volumes(self._view, task) if self._outdated else ():
             if (copy := self._outdated.get((node, volume))) is not None:
                 where = join((volume, "--node", self._hostnames[node]))
-                return (
-                    f"waits for a node: volume {volume} on {self._hostnames[node]} is an"
-                    f" outdated copy, since service {copy.service} moved to {copy.moved_to};"
-                    f" to use its old data: shoal volume use {where}; to delete that data and"
-                    f" start with an empty volume: shoal volume rm {where}"
+                return Why.OUTDATED_COPY(
+                    volume,
+                    f"on {self._hostnames[node]} is an outdated copy, since service"
+                    f" {copy.service} moved to {copy.moved_to}; to use its old data: shoal"
+                    f" volume use {where}; to delete that data and start with an empty volume:"
+                    f" shoal volume rm {where}",
                 )
-        return ""
+        return None
 
     def preferred(self, task: Task, nodes: Sequence[Node]) -> Sequence[Node]:
         """Return the nodes that also suit the other services using the task's volumes."""
@@ -145,8 +146,8 @@ class VolumeHosts:
         return nodes
 
     def explain(
-        self, task: Task, required: HostsByVolume, refusals: Mapping[NodeID, str]
-    ) -> str:
+        self, task: Task, required: HostsByVolume, refusals: Mapping[NodeID, StoredCause | None]
+    ) -> StoredCause:
         """Explain why a task waits and how to unblock it.
 
         `refusals` says why each node that has all the task's volumes cannot run it.
@@ -154,19 +155,23 @@ class VolumeHosts:
         adopted = adopted_volumes(self._view, self._view.service(task.service_id))
         paths = {name: f" ({path})" for path, name in adopted.names.items()} if adopted else {}
         titles = {name: name + paths.get(name, "") for name in required}
-        if refusals:
-            places = [f"{self._hostnames[n]} ({refusals[n]})" for n in sorted(refusals)]
-            why = f"waits for volume {', '.join(titles.values())} on {_either(places)}"
-            if REBOOTING in refusals.values():
-                return f"{why}; it starts when the node is back"
-        else:
-            places = [
-                f"{titles[name]} on {_either(self._names(at))}" for name, at in required.items()
-            ]
-            why = f"no host has all its volumes ({', '.join(places)})"
-        if volumes := replicated(self._view, required):
-            return f"{why}; {advice(self._view, volumes[0])}"
-        return f"{why}; {self.advice(task, required).sentence()}"
+        places = [(self._hostnames[node], refusals[node]) for node in sorted(refusals)]
+        if len(places) > _NAMED_HOSTS:
+            places[_NAMED_HOSTS:] = [(f"{len(places) - _NAMED_HOSTS} more", None)]
+        if Why.REBOOTING() in refusals.values():
+            return Why.WAITS_FOR_REBOOT(", ".join(titles.values()), refusals=tuple(places))
+        volumes = replicated(self._view, required)
+        fix = (
+            advice(self._view, volumes[0])
+            if volumes
+            else self.advice(task, required).sentence()
+        )
+        if places:
+            return Why.WAITS_FOR_VOLUME(", ".join(titles.values()), fix, refusals=tuple(places))
+        apart = (
+            f"{titles[name]} on {_either(self._names(at))}" for name, at in required.items()
+        )
+        return Why.VOLUMES_APART(detail=f"({', '.join(apart)}); {fix}")
 
     def advice(self, task: Task, required: HostsByVolume) -> VolumeAdvice:
         """Return the commands that help a task that waits for these volumes."""
@@ -265,14 +270,16 @@ def has_local_data(view: View, task: Task) -> bool:
     )
 
 
-def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
+def why_volume_is_busy(view: View, task: Task, node: NodeID) -> StoredCause | None:
     """Return a wait reason if a copy or an earlier task still uses the volumes.
 
     The orchestrator only waits for the task being replaced. This also covers tasks on a node
     that was down, in a scaled-away slot, or of a service that has given the volumes up.
     """
-    if held := why_held(view, task, node) or why_unavailable(view, task, node):
+    if held := why_held(view, task, node):
         return held
+    if unavailable := why_unavailable(view, task, node):
+        return Why.OTHER(unavailable)
     volumes, adopted = set(pinned_volumes(view, task)), anonymous_volumes(view, task, node)
     paths = written_paths(view, task.service_spec)
     for other in view.tasks_of_node(node) if volumes or adopted or paths else ():
@@ -290,9 +297,9 @@ def why_volume_is_busy(view: View, task: Task, node: NodeID) -> str | None:
             pinned_volumes(view, other) if other.slot == task.slot else ()
         )
         if shared := named or adopted:
-            return f"waits for task {other.id} to stop using volume {min(shared)}"
+            return Why.WAITS_FOR_TASK(other.id, f"to stop using volume {min(shared)}")
         if other.slot == task.slot and (both := paths & host_paths(other.service_spec).keys()):
-            return f"waits for task {other.id} to stop using host path {min(both)}"
+            return Why.WAITS_FOR_TASK(other.id, f"to stop using host path {min(both)}")
     host = view.node(node)
     writer = former_writer(view, task, host) if host is not None else None
     return writer.wait_reason if writer is not None else None

@@ -26,6 +26,7 @@ from shoal.model.errors import (
     NotFound,
     Unavailable,
 )
+from shoal.model.stored_causes import Why, parse_cause
 
 _QUIET_SECONDS = 3.0
 """A start that takes longer says what it is waiting for."""
@@ -89,7 +90,8 @@ async def _run(client: Client, arguments: argparse.Namespace) -> int:
             if is_cut_off:
                 print("shoal: lost the command's output; waiting for its end", file=sys.stderr)
     event = ending.result()
-    if event.exit_code and not event.message.startswith("task: non-zero exit"):  # it never ran
+    has_exited = parse_cause(event.message).kind in (Why.EXITED, Why.EXITED_BECAUSE)
+    if event.exit_code and not has_exited:  # it never ran
         print(f"shoal: {printable(event.message)}", file=sys.stderr)
     return event.exit_code or int(is_cut_off)
 

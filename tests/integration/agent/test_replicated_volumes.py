@@ -35,7 +35,7 @@ from shoal.model.errors import Conflict, FailedPrecondition, NotFound, Unavailab
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import AssignedReplication, Phase, VolumeRecord
 from shoal.model.spec.task import ContainerSpec
-from shoal.model.states import ended_with_host
+from shoal.model.stored_causes import ended_with_host
 from tests.containers import make_container, make_record
 from tests.integration.agent.seeded_host import SeededHost, write_files
 from tests.unit.agent.engine.test_task_containers import TASK, Bench

@@ -18,7 +18,8 @@ from agent.engine.health.health_check import Health
 from agent.engine.port_wait import PortWait
 from agent.network.listening_sockets import Listener, listens_only_locally
 from shoal.model.assignment import RoutedPorts
-from shoal.model.ingress.port_readiness import IMAGE_PORT, ClosedPort, closed_port_of
+from shoal.model.ingress.port_readiness import IMAGE_PORT
+from shoal.model.stored_causes import Why, parse_cause
 
 ADDRESS = "127.0.0.2"
 
@@ -63,7 +64,7 @@ async def test_slow_starter_is_ready_when_it_listens(start: Start) -> None:
     start.route(server := start.bind(), in_update=True, host_address=ADDRESS)
     assert (await start.is_over(0), start.wait.reason) == (False, "")
     assert not await start.is_over(1000)
-    assert closed_port_of(start.wait.reason) is ClosedPort.NOT_LISTENING
+    assert parse_cause(start.wait.reason).kind is Why.NOT_LISTENING
     server.listen()
     assert await start.is_over(1001)
 
@@ -84,7 +85,7 @@ async def test_corrected_route_ends_the_wait(start: Start) -> None:
     server.listen()
     start.route(start.bind(), in_update=True)
     assert not await start.is_over(1000)
-    assert closed_port_of(start.wait.reason) is ClosedPort.OTHER_PORT
+    assert parse_cause(start.wait.reason).kind is Why.OTHER_PORT
     start.route(server, in_update=True)
     assert await start.is_over(1001)
 

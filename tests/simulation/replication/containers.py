@@ -12,7 +12,7 @@ from agent.runtime.task_controller import RuntimeFailure
 from shoal.model.assignment import AssignedTask, AssignedVolumes
 from shoal.model.errors import Conflict, NotFound
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.states import ENDED_FOR_VOLUME
+from shoal.model.stored_causes import Why
 from tests.doubles.fake_controller import (
     KILLED,
     Behaviour,
@@ -243,7 +243,9 @@ class VolumeEngine(FakeHost):
     async def vacate(self, name: str, reason: str, *, kill: bool) -> None:
         self.close(name, reason)
         for task in self._users(name):
-            self.interruptions[task] = f"volume {name}: {reason}; {ENDED_FOR_VOLUME}"
+            self.interruptions[task] = Why.INTERRUPTED(
+                inner=Why.ENDED_FOR_VOLUME(name, reason)
+            ).text
             try:
                 async with asyncio.timeout(KILL_SECONDS):
                     await self.signal(task)

@@ -5,6 +5,7 @@ from manager.view import View
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.objects import Node, Task
 from shoal.model.resources import NOTHING_RESERVED, missing_resource, reservations_of
+from shoal.model.stored_causes import Why, parse_cause
 
 
 def is_in_the_way(view: View, canary: Canary, waiting: Task) -> bool:
@@ -12,7 +13,7 @@ def is_in_the_way(view: View, canary: Canary, waiting: Task) -> bool:
     if waiting.service_id in (canary.service_id, canary.candidate):
         return True
     tasks = [task for task in view.tasks_of_service(canary.candidate) if not task.ended]
-    if "no free address" in waiting.status.err:
+    if parse_cause(waiting.status.err).find(Why.NO_FREE_ADDRESS):
         networks = {attachment.target for attachment in waiting.spec.networks}
         return any(own.target in networks for task in tasks for own in task.spec.networks)
     reserving = (task for task in tasks if reservations_of(task.spec) != NOTHING_RESERVED)

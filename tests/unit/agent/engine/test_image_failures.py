@@ -8,7 +8,7 @@ import pytest
 from agent.engine.image_failures import ImageFailures
 from agent.images.suspects import TRUSTED_SECONDS, Suspect, Suspects
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
-from shoal.model.states import ENDED_BY_SHUTDOWN
+from shoal.model.stored_causes import Why
 from tests.unit.agent.engine.test_task_containers import make_container, make_record
 
 EXITED = RuntimeFailure("task: non-zero exit (1)", exit_code=1)
@@ -35,7 +35,7 @@ async def test_failure_names_the_lost_file_of_its_image(tmp_path):
     ("error", "state"),
     [
         (EXITED, {"oom_killed": True}),
-        (EXITED, {"error": ENDED_BY_SHUTDOWN}),
+        (EXITED, {"error": Why.ENDED_BY_SHUTDOWN().text}),
         (RuntimeFailure("port in use", retryable=True), {}),
         (OwnerEnded("its owner has ended"), {}),
     ],

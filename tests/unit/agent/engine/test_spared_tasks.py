@@ -13,8 +13,13 @@ from agent.task import state_machine
 from agent.task.manager import TaskManager
 from shoal.model.assignment import Assignments
 from shoal.model.objects import TaskStatus
-from shoal.model.states import CHECK_FAILED, STOPPED_UNHEALTHY, UNHEALTHY, WILL_RETRY, TaskState
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 from tests.unit.agent.engine.test_task_containers import TASK, Bench
+
+CHECK_FAILED = Why.CHECK_FAILED().text
+STOPPED_UNHEALTHY = Why.STOPPED_UNHEALTHY().text
+UNHEALTHY = Why.UNHEALTHY().text
 
 
 class Member:
@@ -111,6 +116,8 @@ async def test_unhealthy_task_that_an_update_stops_has_failed(tmp_path):
 
 
 def test_health_is_reported_after_a_start_that_was_retried():
-    retried = TaskStatus(state=TaskState.STARTING, message=f"{WILL_RETRY}busy", err="busy")
+    retried = TaskStatus(
+        state=TaskState.STARTING, message="will be tried again: busy", err="busy"
+    )
     status = state_machine.with_delay(retried, UNHEALTHY, retried.timestamp)
     assert (status.message, status.err) == ("starting", UNHEALTHY)

@@ -4,7 +4,7 @@
 `once` after one, and `third-try` after two crashes. `stuck` stays preparing, and `hung` stays
 starting. `modern` is rejected as if by an older agent. `lingering` takes 500 s to stop,
 and `draining` 25 s. `silent` runs, but does not respond to probes.
-`other-port` and the other names of `ClosedPort` report that cause after 30 s. Any other image
+`other-port` and the other names in `CLOSED_PORTS` report that cause after 30 s. Any other image
 runs.
 """
 
@@ -37,9 +37,10 @@ from shoal.model.apps.risks import RiskyChange
 from shoal.model.changes import Event
 from shoal.model.defaults import image_of
 from shoal.model.ids import NodeID, TaskID
-from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
+from shoal.model.ingress.port_readiness import closed_port_message
 from shoal.model.objects import Service, Task, TaskStatus
-from shoal.model.states import STOPPED_UNHEALTHY, TaskState
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import CLOSED_PORTS, Why
 from tests.simulation.virtual_time import VirtualClock, virtual_test
 from tests.unit.manager.api.control_loop import control_loop
 from tests.unit.manager.api.manager_api import Manager, running_manager
@@ -57,7 +58,7 @@ _LIVES = {
 }
 _CLOSED_PORTS = {
     cause.name.lower().replace("_", "-"): closed_port_message(80, cause, ["127.0.0.1:8080"])
-    for cause in ClosedPort
+    for cause in CLOSED_PORTS
 }
 _LIVES |= dict.fromkeys(_CLOSED_PORTS, ((0, TaskState.STARTING), (30, TaskState.STARTING)))
 _STOPS = {"lingering": 500, "draining": 25}
@@ -253,7 +254,7 @@ class AppCluster:
             if (present := self.memory.task(task.id)) is None or present.ended:
                 return
             if state is TaskState.SHUTDOWN and is_unhealthy(present):  # as an agent ends it
-                failed = TaskStatus(state=TaskState.FAILED, err=STOPPED_UNHEALTHY)
+                failed = TaskStatus(state=TaskState.FAILED, err=Why.STOPPED_UNHEALTHY().text)
                 await self.report(task, failed)
                 return
             error = _ERRORS.get(state, "")

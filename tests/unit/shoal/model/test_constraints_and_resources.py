@@ -136,11 +136,15 @@ def test_reservations_default_to_zero() -> None:
 def test_missing_resource_is_named() -> None:
     free = FreeResources(nano_cpus=2_000_000_000, memory_bytes=GIB, discrete={"ssd": 1})
     assert missing_resource(make_resources(2, GIB), free) is None
-    assert missing_resource(make_resources(3, 0), free) == "not enough CPU"
-    assert missing_resource(make_resources(0, GIB + 1), free) == "not enough memory"
-    assert missing_resource(make_resources(0, 0, generic={"ssd": 2}), free) == "not enough ssd"
+    assert str(missing_resource(make_resources(3, 0), free)) == "not enough CPU"
+    assert str(missing_resource(make_resources(0, GIB + 1), free)) == "not enough memory"
     assert (
-        missing_resource(make_resources(0, 0, generic={"fpga": 1}), free) == "not enough fpga"
+        str(missing_resource(make_resources(0, 0, generic={"ssd": 2}), free))
+        == "not enough ssd"
+    )
+    assert (
+        str(missing_resource(make_resources(0, 0, generic={"fpga": 1}), free))
+        == "not enough fpga"
     )
 
 

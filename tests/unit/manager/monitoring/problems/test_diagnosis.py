@@ -23,14 +23,9 @@ from shoal.model.spec.task import (
     ResourceRequirements,
     SecretReference,
 )
-from shoal.model.states import (
-    ENDED_BY_SHUTDOWN,
-    EXIT_CODE_LOST,
-    NodeState,
-    TaskState,
-    UpdateState,
-)
+from shoal.model.states import NodeState, TaskState, UpdateState
 from shoal.model.store_usage import StoreUsage
+from shoal.model.stored_causes import Why
 from shoal.model.volumes.locations import VolumeClaim
 from tests.builders import (
     at,
@@ -131,8 +126,8 @@ def test_single_crash_is_resolved_when_the_next_task_runs() -> None:
 
 
 def test_tasks_stopped_by_host_shutdown_are_not_crashes() -> None:
-    power_cut = crashed(1, err=f"task: non-zero exit (255): {EXIT_CODE_LOST}")
-    reboot = crashed(7, err=f"task: {ENDED_BY_SHUTDOWN}")
+    power_cut = crashed(1, err=f"task: non-zero exit (255): {Why.EXIT_CODE_LOST()}")
+    reboot = crashed(7, err=f"task: {Why.ENDED_BY_SHUTDOWN()}")
     assert not problems(WEB, power_cut, reboot, make_task(created=7))
 
 
@@ -197,12 +192,12 @@ def test_lost_volume_offers_restore_and_abandon_commands() -> None:
     )
     restore = "shoal volume restore data FILE"
     abandon = "docker service update --label-add shoal.volumes.abandon=n2 web"
-    task = waiting(service, "waits for volume data on w 1 (node was removed)")
+    task = waiting(service, "waits for volume data on w 1 (node was removed); restore it")
     commands = [action.command for action in problems(service, claim, task)[0].actions]
     assert commands == [restore, abandon]
 
     down = make_node("n2", state=NodeState.DOWN)
-    task = waiting(service, f"waits for volume data on {down.hostname} (node is down)")
+    task = waiting(service, f"waits for volume data on {down.hostname} (node is down); wait")
     (problem,) = problems(service, claim, task, down)
     assert problem.actions[1].command == restore
 

@@ -108,7 +108,7 @@ def test_other_autoscaled_services_are_no_problem(objects: list[StoredObject]) -
 
 def test_advice_for_no_room_does_not_pause_autoscaling() -> None:
     objects = scaled("max=3", 3)
-    pending = waiting(objects[0], "no suitable node (not enough memory on 1 node)")
+    pending = waiting(objects[0], "no suitable node (1 of 1: not enough memory)")
     (problem,) = problems(*objects, replace(pending, slot=3), now=DAY)
     assert (problem.kind, "Autoscaling has chosen" in problem.reason) == ("no-room", True)
     assert not any("--replicas" in action.command for action in problem.actions)

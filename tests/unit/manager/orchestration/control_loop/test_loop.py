@@ -269,7 +269,9 @@ async def test_decider_error_is_shown_to_users_until_it_recovers() -> None:
 
 async def test_new_leader_clears_error_messages_of_the_previous_one() -> None:
     async with simulated_store() as made:
-        await made.create(make_node("n1", message="internal error in row: it is tried again"))
+        await made.create(
+            make_node("n1", message="internal error in row: KeyError(); it is tried again")
+        )
         async with leading(made, row_of_nodes(poisoned("n2"))):
             await asyncio.sleep(1)
         assert [node.message for node in made.memory.nodes()] == [""]

@@ -22,8 +22,9 @@ from shoal.model.objects import (
 from shoal.model.spec.cluster import ClusterSpec, OrchestrationConfig
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import Placement, RestartPolicy
-from shoal.model.states import EXIT_CODE_LOST, NodeState, UpdateState
+from shoal.model.states import NodeState, UpdateState
 from shoal.model.states import TaskState as S
+from shoal.model.stored_causes import Why
 from tests.builders import SECOND, make_cluster, make_node, make_service, make_spec, make_task
 from tests.properties.world import World
 from tests.unit.manager.orchestration.orchestrator.rollouts import with_image
@@ -120,7 +121,7 @@ def test_task_that_completes_after_the_outage_is_not_run_again() -> None:
 def test_task_that_lost_power_is_restarted_as_soon_as_its_node_reports_that() -> None:
     world = Outage(make_spec(placement=PINNED, restart=RestartPolicy(condition="none")))
     world.set_state(NodeState.READY)
-    error = f"task: non-zero exit (255): {EXIT_CODE_LOST}"
+    error = f"task: non-zero exit (255): {Why.EXIT_CODE_LOST()}"
     world.put(replace(world.lost, status=replace(world.lost.status, state=S.FAILED, err=error)))
     world.decide()
     [new] = (task for task in world.tables.tasks() if task.wanted)

@@ -25,6 +25,7 @@ from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode, Service
 from shoal.model.spec.task import Placement, RestartPolicy, SecretReference
 from shoal.model.states import NodeState
 from shoal.model.states import TaskState as S
+from shoal.model.stored_causes import Why
 from tests.builders import (
     GIB,
     Ids,
@@ -327,7 +328,7 @@ def test_node_with_session_is_ready() -> None:
 
 
 def unresponsive(node: Node) -> Node:
-    return replace(node, message=node_health.NO_RESPONSE_MESSAGE)
+    return replace(node, message=Why.NO_RESPONSE().text)
 
 
 def test_node_without_session_is_down_after_grace_period() -> None:

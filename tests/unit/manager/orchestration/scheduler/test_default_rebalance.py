@@ -14,8 +14,8 @@ from shoal.model.shoal_labels import PIN_VOLUMES, REBALANCE
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import UpdateConfig
 from shoal.model.stack_labels import APP_LABEL
-from shoal.model.states import ENDED_BY_SHUTDOWN
 from shoal.model.states import TaskState as S
+from shoal.model.stored_causes import Why
 from shoal.model.volumes.locations import NodeVolumeDetails, TaskVolumes, VolumeDetails
 from tests.builders import make_cluster, make_node, make_service, make_spec
 from tests.properties.world import World
@@ -182,7 +182,7 @@ def test_task_returns_to_a_node_on_which_one_ended_with_the_host() -> None:
     shop = Shop("n1", "n2")
     (task,) = (task for task in shop.running("s1") if task.node_id == "n1")
     shop.shut_down("n1")
-    status = replace(task.status, state=S.FAILED, err=ENDED_BY_SHUTDOWN)
+    status = replace(task.status, state=S.FAILED, err=f"task: {Why.ENDED_BY_SHUTDOWN()}")
     shop.put(replace(shop.tables.task(task.id), status=status))
     shop.boot("n1")
     shop.settle()

@@ -13,6 +13,7 @@ from shoal.model.spec.service import PortConfig, ServiceSpec
 from shoal.model.spec.task import Placement, Platform
 from shoal.model.states import NodeState
 from shoal.model.states import TaskState as S
+from shoal.model.stored_causes import Why
 from tests.builders import (
     GIB,
     at,
@@ -34,7 +35,8 @@ def refusal(
     """Return the message of all filters for one node."""
     demand = demand_of(spec, {NodeID(name): count for name, count in tasks_per_node.items()})
     load = Load(view if view is not None else tables(node))
-    return pipeline.refusal(demand, node, load, pipeline.relevant_filters(demand))
+    why = pipeline.refusal(demand, node, load, pipeline.relevant_filters(demand))
+    return why and why.text
 
 
 @pytest.mark.parametrize(
@@ -178,9 +180,12 @@ def test_irrelevant_filters_are_skipped() -> None:
 
 
 def test_message_counts_nodes_by_reason() -> None:
-    lacks = ["not enough memory"] * 2 + ["constraint node.labels.disk==ssd"] * 3
-    assert pipeline.explain(lacks) == (
+    lacks = [Why.NOT_ENOUGH("memory")] * 2 + [Why.CONSTRAINT("node.labels.disk==ssd")] * 3
+    assert pipeline.explain(lacks).text == (
         "no suitable node (3 of 5: constraint node.labels.disk==ssd; 2 of 5: not enough memory)"
     )
-    assert pipeline.explain(["node is down"]) == "no suitable node (1 of 1: node is down)"
-    assert pipeline.explain([]) == "no suitable node (the cluster has no nodes)"
+    assert (
+        pipeline.explain([Why.OTHER("node is down")]).text
+        == "no suitable node (1 of 1: node is down)"
+    )
+    assert pipeline.explain([]).text == "no suitable node (the cluster has no nodes)"

@@ -13,13 +13,14 @@ from manager.sidecars import joined_tasks
 from manager.volume_moves import new_hold
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.errors import FailedPrecondition
-from shoal.model.ingress.port_readiness import ClosedPort, closed_port_message
+from shoal.model.ingress.port_readiness import closed_port_message
 from shoal.model.objects import Task, TaskStatus
 from shoal.model.shoal_labels import REBALANCE
 from shoal.model.sidecars import NamespaceOwners
 from shoal.model.spec.service import Global, ReplicatedJob, ServiceMode
 from shoal.model.spec.task import RestartPolicy
 from shoal.model.states import NodeState, TaskState
+from shoal.model.stored_causes import Why
 from tests.builders import GIB, SECOND, make_resources
 from tests.unit.manager.orchestration.scheduler.test_local_volumes import START_FIRST, Hosts, on
 
@@ -139,7 +140,7 @@ def test_sidecar_moves_when_its_healthy_owner_only_waits_for_a_routed_port() -> 
     pairs.owner(image="app:2", update=START_FIRST)
     pairs.decide_all()
     (new,) = (task for task in pairs.wanted("vpn") if task != owner)
-    for error in ("", closed_port_message(80, ClosedPort.NOT_LISTENING, [])):
+    for error in ("", closed_port_message(80, Why.NOT_LISTENING, [])):
         pairs.put(replace(new, status=TaskStatus(state=TaskState.STARTING, err=error)))
         pairs.decide_all()
         assert (pairs.only("client") != old) is bool(error)

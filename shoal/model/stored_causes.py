@@ -1,0 +1,232 @@
+"""The table of the causes that are stored as text, and read again to decide something. Pure.
+
+Statuses have Docker's format, with no field for a cause, and daemons of any version write them.
+A row's wording therefore never changes. Advice goes into `{detail}`, which no code reads.
+Messages that only users read need no row.
+"""
+
+import re
+from collections.abc import Iterator
+from enum import Enum
+from functools import cache, lru_cache
+
+from msgspec import Struct
+from typing_extensions import override
+
+
+class Why(Enum):
+    """The kinds of causes, with their texts. The first row that fits a whole text is its kind.
+
+    `{inner}` is another cause. `{counts}` and `{places}` list the refusals of nodes, as in
+    `2 of 3: A; 1 of 3: B` and `w1 (A) or w2 (B) or 5 more`.
+    """
+
+    # How a container has ended.
+    ENDED_BY_SHUTDOWN = "ended when its host was shut down"
+    ENDED_FOR_VOLUME = "volume {subject}: {detail}; ended so that the volume could be unmounted"
+    EXIT_CODE_LOST = "the exit code was lost"
+    OUT_OF_MEMORY = "out of memory"
+    # A task's error, from its agent.
+    EXITED_BECAUSE = "task: non-zero exit ({subject}): {inner}"
+    EXITED = "task: non-zero exit ({subject})"
+    INTERRUPTED = "task: {inner}"
+    UNHEALTHY = "unhealthy container"  # it keeps running, as the member of a cluster does
+    CHECK_FAILED = "its last health check has failed"  # such a task's check has retries left
+    STOPPED_UNHEALTHY = "dockerexec: unhealthy container"
+    POST_START_FAILED = "post_start hook {detail}"
+    PRE_STOP_FAILED = "pre_stop hook {detail}"
+    NO_IMAGE_BECAUSE = "No such image: {subject}: {detail}"
+    NO_IMAGE = "No such image: {subject}"
+    BAD_SECRET = "secret {subject}: {detail}"  # noqa: S105 - no password
+    BAD_CONFIG = "config {subject}: {detail}"
+    UNKNOWN_RUN_OPTION = "there is no shoal.run.{subject}: {detail}"
+    NOT_PUBLISHED = (
+        "driver failed programming external connectivity on endpoint {subject}: {inner}"
+    )
+    PORT_ALLOCATED = "Bind for {subject} failed: port is already allocated{detail}"
+    NOT_LISTENING = "waiting for port {subject}: the program does not listen yet"
+    OTHER_PORT = "waiting for port {subject}: the program listens on other ports {detail}"
+    OTHER_ADDRESS = "waiting for port {subject}: the ingress cannot reach the program, {detail}"
+    WAITS_FOR_SHARE = "waits for share {subject}, which {detail}"
+    # A task's message, from its agent.
+    STARTING = "starting{detail}"
+    WILL_RETRY = "will be tried again: {detail}"
+    # Why the scheduler refuses one node.
+    REBOOTING = "node is shutting down or rebooting"
+    NOT_ENOUGH = "not enough {subject}"
+    PORT_IN_USE = "host-mode port {subject}/{detail} in use"
+    MAX_REPLICAS = "max replicas per node ({subject}) reached"
+    CONSTRAINT = "constraint {subject}"
+    NO_PORT_ADDRESS = "the IP address {subject} of its port is missing"
+    FOR_ONE_SIDECAR = "with its sidecars, service {subject}: {inner}"
+    FOR_SIDECARS = "with its sidecars, {inner}"
+    # The error of a task that is not assigned. Agents also wait for tasks and owners.
+    NO_FREE_ADDRESS = "no free address in network {subject} {detail}"
+    NO_NODES = "no suitable node (the cluster has no nodes)"
+    NO_SUITABLE_NODE = "no suitable node ({counts})"
+    WAITS_FOR_REBOOT = "waits for volume {subject} on {places}; it starts when the node is back"
+    WAITS_FOR_VOLUME = "waits for volume {subject} on {places}; {detail}"
+    WAITS_FOR_PATH = "waits for host path {subject} on {places}; {detail}"
+    WAITS_FOR_NODE = "waits for node {places}, {detail}"
+    WAITS_FOR_TASK = "waits for task {subject} {detail}"
+    WAITS_FOR_OWNER = "waits for service {subject}, whose namespace it shares: {inner}"
+    VOLUMES_APART = "no host has all its volumes {detail}"
+    OUTDATED_COPY = "waits for a node: volume {subject} {detail}"
+    VOLUME_HELD = "waits while volume {subject} is copied"
+    UNRESTORED = "waits for the data of volume {subject}, {detail}"
+    VOLUME_NOT_CREATED = "cannot create replicated volume {subject}: {inner}"
+    # `Task.moves`.
+    SHUTTING_DOWN = "node {subject} is shutting down"
+    STALLED = "its node could not start it: {detail}"  # its agent was still trying
+    # `Task.reason`. The first is also the message of an update that ignores `Parallelism`.
+    AT_ONCE = "replacing all tasks at once"
+    STANDS_BY = "stands by in case its successor fails"  # that update has replaced it
+    IMAGE_FIRST = "update; the old task stops once this one is prepared"
+    # The message of an update, or of a rollout's failure.
+    UPDATE_PAUSED = "update paused due to failure or early termination of task {detail}"
+    ROLLBACK_PAUSED = "rollback paused due to failure or early termination of task {detail}"
+    ROLLED_BACK = "update rolled back due to failure or early termination of task {detail}"
+    UNTIL_TAKE_OVER = "paused until `shoal cluster take-over`"
+    NO_NODE = "no active node matches its placement constraints"
+    NO_PROGRESS = "no progress for {subject} s: {inner}"
+    # A node's message during its grace period.
+    NO_RESPONSE = "its host does not respond"
+    MASS_SILENCE = (
+        "most nodes lost their sessions at once, so the managers may be cut off; {detail}"
+    )
+    # In any of these fields.
+    DECIDER_FAILED = "internal error in {subject}: {detail}; it is tried again"
+    OTHER = "{subject}"
+
+    def __call__(
+        self,
+        subject: str = "",
+        detail: str = "",
+        inner: "StoredCause | None" = None,
+        refusals: "tuple[tuple[str, StoredCause | None], ...]" = (),
+    ) -> "StoredCause":
+        return StoredCause(self, subject, detail, inner, refusals)
+
+
+EXITS = (Why.EXITED, Why.EXITED_BECAUSE, Why.INTERRUPTED)
+ENDS_BY_HOST = (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME, Why.EXIT_CODE_LOST)
+HEALTH_FAILURES = (Why.UNHEALTHY, Why.STOPPED_UNHEALTHY)
+MISSING_IMAGES = (Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
+CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS)
+VOLUME_WAITS = (Why.WAITS_FOR_REBOOT, Why.WAITS_FOR_VOLUME)
+NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
+"""Other tasks use the resources or IP addresses that a task needs."""
+
+
+class StoredCause(Struct, frozen=True):
+    """A row of the table with its values. `refusals` are labelled with a count or a node."""
+
+    kind: Why
+    subject: str = ""
+    detail: str = ""
+    inner: "StoredCause | None" = None
+    refusals: "tuple[tuple[str, StoredCause | None], ...]" = ()
+
+    def find(self, *kinds: Why) -> "StoredCause | None":
+        """Return this cause or the first one inside it that has one of these kinds."""
+        if self.kind in kinds:
+            return self
+        parts = (self.inner, *(why for _, why in self.refusals))
+        return next(filter(None, (part.find(*kinds) for part in parts if part)), None)
+
+    @property
+    def text(self) -> str:
+        """The stored form. A value cannot end its field early, and so pose as other fields."""
+        text, fields = _layout(self.kind)
+        for name, end, after in fields:
+            if name == "counts":
+                text += "; ".join(
+                    f"{n}: {_escaped(why, _NEXT_COUNT)}" for n, why in self.refusals
+                )
+            elif name == "places":
+                text += " or ".join(_place(node, why) for node, why in self.refusals)
+            else:
+                text += _escaped(getattr(self, name), end)
+            text += after
+        return text
+
+    @override
+    def __str__(self) -> str:
+        return self.text
+
+
+@lru_cache(maxsize=1024)
+def parse_cause(text: str) -> StoredCause:
+    """Return the cause of a stored text; its kind is `OTHER` if no other row fits."""
+    return _parse(text, _MAX_DEPTH)
+
+
+def ended_with_host(error: str) -> bool:
+    """Whether a task with this error failed only because its host, or a volume, went away."""
+    cause = parse_cause(error)
+    return cause.kind in EXITS and cause.find(*ENDS_BY_HOST) is not None
+
+
+_MAX_DEPTH = 8
+_SPACE = "␣"
+"""Replaces the spaces in that part of a value which looks like the end of its field."""
+_NEXT_COUNT = r"; (?=\d+ of \d+: )"
+_AFTER_PLACE = r"(?:(?<=\))|(?<=\d more))"
+_BEFORE_PLACES = r"(?s) on (?=(?:(?! on ).)*? \()"  # so that a path may contain " on "
+
+
+@cache
+def _layout(kind: Why) -> tuple[str, list[tuple[str, str, str]]]:
+    """Split a row into its first words and its fields: name, pattern of the end, next words."""
+    head, *parts = re.split(r"\{(\w+)\}", kind.value)
+    names, fields = parts[::2], []
+    for name, after, following in zip(names, parts[1::2], (*names[1:], ""), strict=False):
+        end = _BEFORE_PLACES if following == "places" else re.escape(after) * bool(following)
+        fields.append((name, _AFTER_PLACE + end if end and name == "places" else end, after))
+    return head, fields
+
+
+def _escaped(value: object, end: str) -> str:
+    text = str(value or "")
+    return re.sub(end, lambda found: found[0].replace(" ", _SPACE), text) if end else text
+
+
+def _place(node: str, why: StoredCause | None) -> str:
+    refusal = _escaped(why, _AFTER_PLACE + "(?: or|[;,]) ")
+    return _escaped(node, r" (?:\(|o[nr]\b)|[;,] ") + (f" ({refusal})" if why else "")
+
+
+def _parse(text: str, depth: int) -> StoredCause:
+    for kind in Why if depth else ():
+        if (values := _values(kind, text)) is not None and kind is not Why.OTHER:
+            subject, detail = (
+                values.get(n, "").replace(_SPACE, " ") for n in ("subject", "detail")
+            )
+            inner = _parse(values["inner"], depth - 1) if values.get("inner") else None
+            refusals = (
+                (n, _parse(why, depth - 1) if why else None) for n, why in _refusals(values)
+            )
+            return kind(subject, detail, inner, tuple(refusals))
+    return Why.OTHER(text.replace(_SPACE, " "))
+
+
+def _values(kind: Why, text: str) -> dict[str, str] | None:
+    """Return the text of each field, or None if the row does not fit."""
+    head, fields = _layout(kind)
+    if not text.startswith(head):
+        return None
+    rest, values = text[len(head) :], {}
+    for name, end, after in fields:
+        if (found := re.search(end or re.escape(after) + r"\Z", rest)) is None:
+            return None
+        values[name], rest = rest[: found.start()], rest[found.end() :]
+    return None if rest else values
+
+
+def _refusals(values: dict[str, str]) -> Iterator[tuple[str, str]]:
+    for item in re.split(_NEXT_COUNT, values["counts"]) if "counts" in values else ():
+        count, _, why = item.partition(": ")
+        yield count, why
+    for item in re.split(r"(?<=\)) or ", values["places"]) if "places" in values else ():
+        node, _, why = item.partition(" (")
+        yield node.replace(_SPACE, " "), why.removesuffix(")")
