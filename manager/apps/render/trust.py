@@ -1,6 +1,7 @@
 """Finds the values in a rendered spec that no admin has chosen. Reads files."""
 
 from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 from manager.apps.records.service_source import ServiceSource
 from manager.apps.records.settings import SECRET, VARIABLE, Entry, SettingKey, present
@@ -49,35 +50,39 @@ def untrusted_setting(refresher: Refresher, old: ServiceSource, result: Refreshe
             "new values through a Compose file that a deployer has deployed. Check the file,"
             " add --no-deploy, and deploy it as an admin"
         )
-    return unattributed_setting(refresher, old, result, of_others=True)
+    return ""
 
 
 def _of_kind(kind: str, entries: Mapping[SettingKey, Entry]) -> dict[str, Entry]:
     return {key.name: entry for key, entry in entries.items() if key.kind == kind}
 
 
-def unattributed_setting(
-    refresher: Refresher, old: ServiceSource, result: Refreshed, *, of_others: bool = False
-) -> str:
-    """Describe an earlier value of unknown author that rendering has put into the spec.
+class Unattributed(NamedTuple):
+    """Describes an earlier value of unknown author that rendering has put into a spec.
 
-    It is the service's own, or else one `of_others`, which is new to it.
+    It is the service's `own`, or one `of_others`, which is new to it; "" if there is none.
     """
+
+    own: str
+    of_others: str
+
+
+def unattributed(refresher: Refresher, old: ServiceSource, result: Refreshed) -> Unattributed:
     spec, own = result.spec, refresher.settings.running.get(result.spec.name, {})
     uses = refresher.finder.of(old, spec)
     changed = refresher.changed_names(old, result.source, uses)
     # A restored spec had these secrets, unless a new value gives it other privileges.
-    had_secrets = of_others and result.has_same_secrets and not changed & uses.other
+    had_secrets = result.has_same_secrets and not changed & uses.other
+    found: dict[bool, str] = {}
     for key, kept in refresher.settings.kept(spec.name).items():
         is_used = key.name in changed or short_name(spec) in kept.entry.services
         if key.kind != VARIABLE:
             is_used = kept.value in secret_ids(spec).values()
-        if had_secrets and (key.kind == SECRET or key in result.substituted):
+        if key not in own and had_secrets and (key.kind == SECRET or key in result.substituted):
             continue
-        is_unknown = key in result.substituted or (is_used and not kept.has_author)
-        if is_unknown and (key not in own) == of_others:
-            return _of_unknown_author(key)
-    return ""
+        if key in result.substituted or (is_used and not kept.has_author):
+            found.setdefault(key in own, _of_unknown_author(key))
+    return Unattributed(own=found.get(True, ""), of_others=found.get(False, ""))
 
 
 def _of_unknown_author(key: SettingKey) -> str:

@@ -13,7 +13,7 @@ from manager.apps.records.settings import SECRET, VARIABLE, Settings, read_setti
 from manager.apps.render.refresh import Refreshed, Refresher
 from manager.apps.render.rollbacks import KeptSettings
 from manager.apps.render.target import Target
-from manager.apps.render.trust import prepared_changes, unattributed_setting, untrusted_setting
+from manager.apps.render.trust import prepared_changes, unattributed, untrusted_setting
 from manager.apps.specs.service_specs import named
 from manager.apps.specs.shared_objects import Payloads
 from manager.apps.specs.spec_entries import payload_ids, secret_ids, with_payload_ids
@@ -60,7 +60,8 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
             results[spec.name] = replace(results[spec.name], spec=safe)
         notices += kept.notices()
     for result in results.values() if target.deploy else ():
-        notices += _failed_secrets(before, after, result)
+        notices += _failed_values_in_use(before, after, result)
+    unknown = {name: unattributed(refresher, sources[name], r) for name, r in results.items()}
     reconfigured = refresher.of_running() if target.deploy else {}
     return replace(
         _with_results(target, results, notices),
@@ -73,13 +74,12 @@ def with_values(view: View, before: AppState, after: AppState, target: Target) -
         untrusted={
             name: found
             for name, result in results.items()
-            if (found := untrusted_setting(refresher, sources[name], result))
+            if (
+                found := untrusted_setting(refresher, sources[name], result)
+                or unknown[name].of_others
+            )
         },
-        unattributed={
-            name: found
-            for name, result in results.items()
-            if (found := unattributed_setting(refresher, sources[name], result))
-        },
+        unattributed={name: found.own for name, found in unknown.items() if found.own},
         confined={
             name: tuple(prepared_changes(refresher, sources[name], running.get(name), result))
             for name, result in results.items()
@@ -169,7 +169,9 @@ def _with_results(
     return replace(target, app=app, own_payloads=own, notices=tuple(notices))
 
 
-def _failed_secrets(before: AppState, after: AppState, result: Refreshed) -> Iterator[str]:
+def _failed_values_in_use(
+    before: AppState, after: AppState, result: Refreshed
+) -> Iterator[str]:
     """Name the failed values that a service gets because it has no earlier secret to keep."""
     spec, running = result.spec, before.release.get(result.spec.name)
     had = secret_ids(running.service.spec) if running else {}
