@@ -1,7 +1,7 @@
 """The member groups of an app, from the cluster's services and configs. Pure."""
 
 from collections import deque
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from manager.view import View
 from shoal.model.apps.member_groups import MemberGroup, member_groups
@@ -41,3 +41,11 @@ def groups_of_specs(
     groups = member_groups(*given)
     _recent.appendleft((given, groups))
     return groups
+
+
+def specs_after(
+    view: View, app: str, written: Iterable[ServiceSpec], removed: Container[str]
+) -> dict[str, ServiceSpec]:
+    """Return an app's specs by name, as they are after a deploy."""
+    specs = (*(service.spec for service in view.services_of_app(app)), *written)
+    return {spec.name: spec for spec in specs if spec.name not in removed}

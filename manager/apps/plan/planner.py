@@ -6,6 +6,7 @@ The checks are those of the Engine API. Nothing here awaits or writes.
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
+from functools import cached_property
 
 import msgspec
 from msgspec.structs import replace
@@ -45,7 +46,7 @@ from manager.apps.volumes.bind_volumes import record_changes
 from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.control.secrets_and_configs import new_config, new_secret
 from manager.control.services import ServiceUpdate, changed_service, new_service
-from manager.member_groups import groups_of_specs
+from manager.member_groups import groups_of_specs, specs_after
 from manager.orchestration.orchestrator.readiness import PAUSED, readiness_of, update_state
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.store.commit import fold
@@ -179,7 +180,6 @@ class Planner:
         self._steps: dict[str, ServiceStep] = {}
         self._refusals: list[str] = []
         self._addresses = PlannedAddresses()
-        self._members: set[str] | None = None
 
     def plan(self) -> DeployPlan:
         """Return the plan. Raises `InvalidArgument` with a line for each error."""
@@ -308,7 +308,10 @@ class Planner:
                 self._apply(Delete(before))
         if self._target.deploy and not isinstance(self._target.intent, Restore):
             spec = with_update_defaults(
-                self._view, with_shared_volumes(spec), before, is_member=self._is_member(spec)
+                self._view,
+                with_shared_volumes(spec),
+                before,
+                is_member=spec.name in self._members,
             )
             if service.spec.update_config is None:
                 spec = with_stop_first(spec, self._addresses.full_networks)
@@ -331,15 +334,14 @@ class Planner:
             credentials=self._target.intent.credentials.get(spec.name, ""),
         )
 
-    def _is_member(self, spec: ServiceSpec) -> bool:
-        if self._members is None:
-            app = self._target.app
-            specs = {s.spec.name: s.spec for s in self._view.services_of_app(app.name)}
-            specs |= {name: service.spec for name, service in app.services.items()}
-            kept = (one for name, one in specs.items() if name not in self._target.removed)
-            groups = groups_of_specs(self._view, kept, self._target.config_contents)
-            self._members = {name for g in groups for name in certain_members(g, specs)}
-        return spec.name in self._members
+    @cached_property
+    def _members(self) -> set[str]:
+        """The services that are certainly members of a cluster."""
+        view, target = self._view, self._target
+        written = (service.spec for service in target.app.services.values())
+        specs = specs_after(view, target.app.name, written, target.removed)
+        groups = groups_of_specs(view, specs.values(), target.config_contents)
+        return {name for group in groups for name in certain_members(group, specs)}
 
     def _plan_network_sizes(self) -> tuple[str, ...]:
         """Plan growth of undersized networks; return the existing ones that grow."""

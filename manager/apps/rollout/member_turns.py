@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from manager.apps.plan.steps import Action, ServiceStep
 from manager.apps.rollout.service_decider import ServiceDecider, Situation
 from manager.apps.specs.member_readiness import Presence, Presences, joining_time
-from manager.member_groups import groups_of_specs
+from manager.member_groups import groups_of_specs, specs_after
 from manager.orchestration.orchestrator.slots import has_same_tasks
 from manager.orchestration.orchestrator.unhealthy_members import record_of
 from manager.serving import is_on_down_node, is_unhealthy
@@ -205,10 +205,8 @@ def member_groups(view: View, steps: Mapping[str, ServiceStep]) -> list[list[Ser
     changed = [s for s in steps.values() if s.before and s.action is not Action.KEEP]
     if not changed:
         return []
-    present = view.services_of_app(app_of(changed[0].spec.labels))
-    specs = [service.spec for service in present if service.spec.name not in steps]
-    specs += [step.spec for step in steps.values() if step.action is not Action.REMOVE]
-    by_name = {spec.name: spec for spec in specs}
-    return [
-        [by_name[name] for name in group.services] for group in groups_of_specs(view, specs)
-    ]
+    removed = {name for name, step in steps.items() if step.action is Action.REMOVE}
+    written = (step.spec for step in steps.values())
+    specs = specs_after(view, app_of(changed[0].spec.labels), written, removed)
+    groups = groups_of_specs(view, specs.values())
+    return [[specs[name] for name in group.services] for group in groups]

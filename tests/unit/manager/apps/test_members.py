@@ -439,7 +439,7 @@ async def test_members_without_volumes_stop_first(shop: AppCluster):
 
 @simulated
 async def test_running_members_become_stop_first_with_their_next_tasks(shop: AppCluster):
-    with patch.object(Planner, "_is_member", return_value=False):  # as before 0.4
+    with patch.object(Planner, "_members", set()):  # as before 0.4
         await shop.deploy(checked(data=False))
     assert not (await shop.deploy(checked(data=False))).changed
     assert orders(shop) == {"start-first"}
