@@ -22,7 +22,7 @@ from manager.dispatcher.deferred_changes import SMALL_CLUSTER, Urgency
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.mesh_topology import TopologyAssignments
 from manager.dispatcher.messages import encode_difference, encoded_port, welcome
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.peers import peer_of, peers_in, with_peer, with_peer_changes
 from manager.dispatcher.sessions import AgentSession, Sessions
 from manager.dispatcher.spared_members import SparedMembers

@@ -11,12 +11,8 @@ from typing import TypeVar
 import msgspec
 
 from manager.dispatcher.host_binds import with_host_binds
-from manager.dispatcher.networks import (
-    NetworkAssignments,
-    assigned_network,
-    networks_of_node,
-    task_networks,
-)
+from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.networks import assigned_network, networks_of_node, task_networks
 from manager.dispatcher.peers import peers_in, with_peer
 from manager.dispatcher.secrets_and_configs import (
     OpenSecret,

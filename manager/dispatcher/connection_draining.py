@@ -14,7 +14,7 @@ from typing import TypeVar
 
 import msgspec
 
-from manager.dispatcher.networks import NetworkAssignment, NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignment, NetworkAssignments
 from manager.ingress.backends import is_routed
 from manager.ingress.traefik_service import proxy_tasks
 from manager.serving import is_down

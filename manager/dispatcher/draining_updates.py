@@ -17,7 +17,7 @@ from manager.dispatcher.connection_draining import (
     SessionHolder,
 )
 from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.sessions import Sessions
 from manager.store.codec import encode
 from manager.store.keys import applied_key, session_key

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from manager.backup.cluster.status import backup_status
 from manager.dispatcher.assignments import TaskAssignments, assignments_for, shared_assignments
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.spared_members import SparedMembers
 from manager.dispatcher.volumes import assigned_volumes
 from manager.ingress.delivery import IngressDelivery

@@ -10,7 +10,8 @@ from manager.apps.compose.conversion import convert
 from manager.apps.files.edits import converted
 from manager.apps.intents.edit import edit_intent
 from manager.apps.specs.service_specs import with_network_names
-from manager.dispatcher.networks import NetworkAssignments, task_networks
+from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.networks import task_networks
 from shoal.model.apps.address_plan import AddressPlan
 from shoal.model.assignment import AssignedTask
 from shoal.model.changes import Event

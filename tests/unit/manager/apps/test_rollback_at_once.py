@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from manager.control.services import ServiceUpdate
 from manager.dispatcher.assignments import shared_assignments
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.ingress.backends import routed_ports
 from manager.serving import gets_requests
 from manager.store import keys

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from manager.dispatcher.networks import NetworkAssignment, NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignment, NetworkAssignments
 from shoal.model.assignment import NetworkService
 from shoal.model.ids import NetworkID
 from shoal.model.volumes.locations import AnonymousVolumes

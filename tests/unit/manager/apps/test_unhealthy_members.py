@@ -5,7 +5,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.spared_members import SparedMembers
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts

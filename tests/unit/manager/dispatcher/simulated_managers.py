@@ -17,7 +17,7 @@ from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
 from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.dispatcher.service import Dispatcher
 from manager.dispatcher.sessions import Sessions
 from manager.dispatcher.status import StatusWriter

@@ -20,7 +20,8 @@ from manager.dispatcher.assignments import (
     mesh_prefix6,
     shared_assignments,
 )
-from manager.dispatcher.networks import NetworkAssignments, assigned_network
+from manager.dispatcher.network_assignments import NetworkAssignments
+from manager.dispatcher.networks import assigned_network
 from manager.view import View
 from shoal.model.assignment import (
     AssignedTask,

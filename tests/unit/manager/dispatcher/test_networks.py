@@ -10,7 +10,7 @@ from manager.dispatcher.assignments import (
     difference,
     shared_assignments,
 )
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.store.tables import Tables
 from shoal.model.assignment import Assignments, NetworkEndpoint, TaskNetwork
 from shoal.model.changes import Event

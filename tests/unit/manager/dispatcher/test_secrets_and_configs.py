@@ -10,7 +10,7 @@ from manager.dispatcher.assignments import (
     complete_difference,
     split_difference,
 )
-from manager.dispatcher.networks import NetworkAssignments
+from manager.dispatcher.network_assignments import NetworkAssignments
 from manager.store.memory import Memory
 from shoal.common.engine_http.body import convert
 from shoal.model.assignment import Assignments, Difference, Payload
