@@ -6,8 +6,6 @@ state is newer. A task is never reused and never moves to another node.
 
 from enum import IntEnum, StrEnum
 
-from shoal.model.stored_causes import Why
-
 
 class TaskState(IntEnum):
     """The states of a task. Values are Swarm's; the API shows the lower-case name."""
@@ -34,7 +32,6 @@ class TaskState(IntEnum):
 
 
 FIRST_TERMINAL_STATE = TaskState.COMPLETE
-UNHEALTHY, CHECK_FAILED = Why.UNHEALTHY().text, Why.CHECK_FAILED().text
 
 
 def is_terminal(state: TaskState) -> bool:

@@ -168,6 +168,8 @@ def ended_with_host(error: str) -> bool:
 
 
 _MAX_DEPTH = 8
+_START = len("node ")
+"""No row has fewer characters before its first field."""
 _SPACE = "␣"
 """Replaces the spaces in that part of a value which looks like the end of its field."""
 _NEXT_COUNT = r"; (?=\d+ of \d+: )"
@@ -196,30 +198,37 @@ def _place(node: str, why: StoredCause | None) -> str:
     return _escaped(node, r" (?:\(|o[nr]\b)|[;,] ") + (f" ({refusal})" if why else "")
 
 
+@cache
+def _rows_by_start() -> dict[str, list[tuple[Why, str]]]:
+    """Index the rows, with their first words, so that parsing a text tries few of them."""
+    rows: dict[str, list[tuple[Why, str]]] = {}
+    for kind in Why:
+        if head := kind.value.partition("{")[0]:
+            rows.setdefault(head[:_START], []).append((kind, head))
+    return rows
+
+
 def _parse(text: str, depth: int) -> StoredCause:
-    for kind in Why if depth else ():
-        if (values := _values(kind, text)) is not None and kind is not Why.OTHER:
-            subject, detail = (
-                values.get(n, "").replace(_SPACE, " ") for n in ("subject", "detail")
-            )
+    for kind, head in _rows_by_start().get(text[:_START], ()) if depth else ():
+        if text.startswith(head) and (values := _values(kind, text[len(head) :])) is not None:
+            subject = values.get("subject", "").replace(_SPACE, " ")
+            detail = values.get("detail", "").replace(_SPACE, " ")
             inner = _parse(values["inner"], depth - 1) if values.get("inner") else None
-            refusals = (
-                (n, _parse(why, depth - 1) if why else None) for n, why in _refusals(values)
-            )
+            refusals = [(n, _parse(t, depth - 1) if t else None) for n, t in _refusals(values)]
             return kind(subject, detail, inner, tuple(refusals))
     return Why.OTHER(text.replace(_SPACE, " "))
 
 
-def _values(kind: Why, text: str) -> dict[str, str] | None:
+def _values(kind: Why, rest: str) -> dict[str, str] | None:
     """Return the text of each field, or None if the row does not fit."""
-    head, fields = _layout(kind)
-    if not text.startswith(head):
-        return None
-    rest, values = text[len(head) :], {}
-    for name, end, after in fields:
-        if (found := re.search(end or re.escape(after) + r"\Z", rest)) is None:
+    values = {}
+    for name, end, after in _layout(kind)[1]:
+        if end and (found := re.search(end, rest)):
+            values[name], rest = rest[: found.start()], rest[found.end() :]
+        elif not end and rest.endswith(after):
+            values[name], rest = rest.removesuffix(after), ""
+        else:
             return None
-        values[name], rest = rest[: found.start()], rest[found.end() :]
     return None if rest else values
 
 

@@ -20,7 +20,8 @@ from shoal.model.assignment import AssignedTask, Assignments
 from shoal.model.capabilities import OWN_CAPABILITIES
 from shoal.model.changes import Update
 from shoal.model.objects import ContainerStatus, NodeSession, TaskStatus
-from shoal.model.states import CHECK_FAILED, UNHEALTHY, TaskState
+from shoal.model.states import TaskState
+from shoal.model.stored_causes import Why
 from tests.unit.manager.api.manager_api import ME
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.canary_cluster import report_abilities
@@ -29,6 +30,8 @@ from tests.unit.manager.apps.test_members import CHECKED, KV, checked, members, 
 from tests.unit.manager.apps.test_stop_and_start import restart, start, stop
 from tests.unit.manager.apps.test_stored_rollouts import changing_leaders
 
+CHECK_FAILED = Why.CHECK_FAILED().text
+UNHEALTHY = Why.UNHEALTHY().text
 WAIT = 78.5
 """Seconds: the default interval and timeout, the margin, and a node's grace period."""
 STARTS_UNHEALTHY = TaskStatus(state=TaskState.STARTING, err=UNHEALTHY)

@@ -160,6 +160,17 @@ def test_cause_is_derived_from_error_and_last_log_lines(
     assert (problem.title, problem.logs) == (f"web is down: {summary}", (log,))
 
 
+@pytest.mark.parametrize(
+    ("answer", "offers_login"),
+    [("pull access denied for web", True), ("manifest unknown: manifest unknown", False)],
+)
+def test_missing_image_offers_a_login_if_it_may_be_private(answer, offers_login) -> None:
+    error = Why.NO_IMAGE_BECAUSE(WEB.spec.task_template.container_spec.image, answer).text
+    (problem,) = problems(WEB, crashed(1, err=error))
+    labels = [action.label for action in problem.actions]
+    assert (problem.kind, "Log in to the registry" in labels) == ("image-missing", offers_login)
+
+
 def test_lost_node_is_blamed_only_for_services_it_could_run() -> None:
     services = bound_to("n2"), bound_to("nowhere")
     tasks = [

@@ -69,6 +69,11 @@ def test_resource_filter_subtracts_running_reservations() -> None:
     assert refusal(greedy, node) == "not enough CPU"
 
 
+def test_lack_of_memory_is_not_blamed_on_a_free_port() -> None:
+    spec = make_spec(reserve=make_resources(0, 500 * GIB), ports=(HOST_PORT,))
+    assert refusal(spec, make_node()) == "not enough memory"
+
+
 def test_undescribed_node_has_no_resources() -> None:
     node = make_node(description=None)
     assert refusal(make_spec(), node) is None
