@@ -6,13 +6,20 @@ from unittest.mock import Mock
 import pytest
 
 from agent.images import manifest
+from agent.images.catalog import ImageRecord
 from agent.images.catalog_file import CatalogFile
+from agent.images.content import ImageContent
+from agent.images.image import Image, ImageConfig
 from agent.images.new_image import ImageMaker
+from agent.images.settings import ImageSettings
 from shoal.common.clock import SystemClock
+from shoal.common.host.damaged_files import DamagedFiles
 from tests.integration.building.test_cache import content, step
 from tests.integration.images.test_store import opened
+from tests.unit.agent.images.crafting import sha
 
 pytestmark = pytest.mark.root
+NO_LAYERS = Image(id="i", manifest_digest="", config=ImageConfig(), architecture="", os="")
 
 
 async def test_image_and_its_steps_go_in_one_write_without_reading_other_images(
@@ -44,3 +51,27 @@ async def test_image_and_its_steps_go_in_one_write_without_reading_other_images(
     assert {image.id for image in store.list()} == {base.id, kept.id}
     assert all(map(store.has_blob, kept.layers))
     assert not any(map(store.has_blob, removed))
+
+
+def test_manifests_of_thousands_of_images_are_read_only_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stored = ImageContent(tmp_path, ImageSettings(), DamagedFiles(tmp_path, tmp_path / "run"))
+    stored.prepare()
+    records = []
+    for number in range(2000):
+        config = manifest.Descriptor(
+            digest=sha(b"%d" % number), size=1, media_type=manifest.DOCKER_CONFIG
+        )
+        document = manifest.compose_manifest(config, [])
+        stored.blobs.path(sha(document)).write_bytes(document)
+        records.append(ImageRecord(id=config.digest, manifest=sha(document)))
+    monkeypatch.setattr(
+        manifest, "parse_manifest", parse := Mock(wraps=manifest.parse_manifest)
+    )
+
+    for _removal in range(2):
+        for record in records:
+            assert record.manifest in stored.digests_of(record, NO_LAYERS)
+
+    assert parse.call_count == len(records)
