@@ -9,10 +9,10 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
+from manager.backup.due import next_time
 from manager.backup.volumes.coverage import AppVolume, volumes_of_app
 from manager.backup.volumes.status import RUNNING_GRACE, Schedule, record_of
 from manager.member_groups import groups_of_app
-from manager.orchestration.orchestrator.cron_jobs import next_run
 from manager.view import View, primary_of
 from shoal.model.apps.member_groups import MemberGroup
 from shoal.model.defaults import image_of
@@ -73,7 +73,7 @@ def followers(
             continue
         if record.last is not None and is_database(view, volume):
             continue
-        period_end = record.started_at and next_run(
+        period_end = record.started_at and next_time(
             schedule.cluster.spec.cron, record.started_at
         )
         if is_requested or period_end is None or period_end > now:

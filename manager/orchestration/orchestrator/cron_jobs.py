@@ -15,7 +15,8 @@ from msgspec.structs import replace
 
 from manager.orchestration.orchestrator.clock_skew import is_before_correction
 from manager.orchestration.orchestrator.new_tasks import iteration_of
-from manager.view import View, awaits_take_over, is_stopped
+from manager.pauses import CRON_JOBS
+from manager.view import View, is_stopped
 from shoal.model.changes import NOTHING, Decision, Group, Update
 from shoal.model.defaults import is_job, job_schedule
 from shoal.model.ids import IdSource, ServiceID
@@ -102,7 +103,7 @@ def decide(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
     if schedule == AT_UPDATES:
         has_run = (service.job_status or JobStatus()).last_execution is not None
         return NOTHING if has_run else _write_message(service, "runs at its next update", now)
-    if awaits_take_over(view):
+    if CRON_JOBS.holds(view):
         return _write_message(service, Why.UNTIL_TAKE_OVER().text, now)
     due = next_run(schedule, _last_end_or_change(view, service, now))
     if due is None:
