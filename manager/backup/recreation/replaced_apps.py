@@ -11,7 +11,7 @@ from manager.backup.recreation.old_nodes import former_name, is_old, old_id, old
 from manager.backup.recreation.progress import noting, progress_in
 from manager.backup.volumes.catalog import Saved
 from manager.orchestration.scheduler.volume_claims import shared_plugins
-from manager.store.keyed_changes import put
+from manager.store.keyed_changes import delete, put
 from manager.view import View, is_stopped
 from shoal.model.apps.lifecycle import ServiceStop
 from shoal.model.apps.settings import AppSettings
@@ -78,11 +78,9 @@ def removing(view: View, record: Recreation, app: str) -> Iterator[Change]:
     )
     for service in services:
         yield Delete(service)
-        if (anonymous := view.keyed(AnonymousVolumes, service.id)) is not None:
-            yield Delete(anonymous)
-    yield from map(
-        Delete, filter(None, (view.keyed(k, app) for k in (AppRollout, AppSettings)))
-    )
+        yield from delete(view, AnonymousVolumes, service.id)
+    yield from delete(view, AppRollout, app)
+    yield from delete(view, AppSettings, app)
 
 
 def awaiting_data(

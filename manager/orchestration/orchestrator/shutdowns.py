@@ -13,7 +13,7 @@ from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import stopping
 from manager.sidecars import is_blocked, is_living
 from manager.stop_times import stop_time
-from manager.store.keyed_changes import insert
+from manager.store.keyed_changes import put
 from manager.view import View, has_begun_shutdown, is_shutting_down, machine_of
 from shoal.model.changes import NOTHING, Change, Decision, Delete, Group, Update
 from shoal.model.defaults import (
@@ -91,7 +91,7 @@ def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
     node, record = view.node(NodeID(key)), view.keyed(NodeShutdown, key)
     machine = machine_of(view, NodeID(key))
     if node is not None and machine is not None and has_begun_shutdown(view, node):
-        return _begin(record, node, machine.boot_id, now)
+        return _begin(view, node, machine.boot_id, now)
     if record is None or node is None:
         return NOTHING
     if node.left:
@@ -110,23 +110,14 @@ def follow_machine(view: View, key: str, now: datetime, ids: IdSource) -> Decisi
     return _deciding(Delete(record), reason="the node is back") if is_back else NOTHING
 
 
-def _begin(record: NodeShutdown | None, node: Node, boot_id: str, now: datetime) -> Decision:
-    new = NodeShutdown(
-        id=NodeShutdown.id_for(node.id),
-        created_at=now,
-        updated_at=now,
-        boot_id=boot_id,
-        began_at=now,
-    )
-    if record is None:
-        return _deciding(insert(new), reason=Why.SHUTTING_DOWN(node.name).text)
-    if record.boot_id != boot_id:
-        new = replace(new, guard=record.guard)
-    elif record.began_at is None or is_in_future(record.began_at, now):
-        new = replace(record, began_at=now, updated_at=now)
-    else:
+def _begin(view: View, node: Node, boot_id: str, now: datetime) -> Decision:
+    record = view.keyed(NodeShutdown, node.id)
+    if record is None or record.boot_id != boot_id:
+        record = NodeShutdown(id=NodeShutdown.id_for(node.id), created_at=now, boot_id=boot_id)
+    elif record.began_at is not None and not is_in_future(record.began_at, now):
         return NOTHING
-    return _deciding(Update(new), reason=Why.SHUTTING_DOWN(node.name).text)
+    begun = replace(record, began_at=now, updated_at=now)
+    return _deciding(put(view, begun), reason=Why.SHUTTING_DOWN(node.name).text)
 
 
 def advance(view: View, key: str, now: datetime, ids: IdSource) -> Decision:
