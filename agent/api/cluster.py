@@ -34,7 +34,7 @@ from shoal.common.host.swarm_ports import describe_ports
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.host_problems import OF_DISK
 from shoal.model.assignment import Assignments
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, Unavailable, not_a_manager
 from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
 from shoal.model.subnet_conflicts import RouteConflicts
@@ -261,7 +261,9 @@ class ClusterGateway:
         section = self._membership.swarm_section()
         if _is_locked(section):
             raise Unavailable(LOCKED_MESSAGE)
-        raise Unavailable(WORKER if section["NodeID"] else section["Error"] or NOT_IN_SWARM)
+        if section["Error"] and not section["NodeID"]:
+            raise Unavailable(section["Error"])
+        raise not_a_manager(WORKER if section["NodeID"] else NOT_IN_SWARM)
 
     async def ask(self, method: str, target: str, body: bytes = b"") -> Any:
         """Send a request to this host's manager; return the decoded response.

@@ -8,7 +8,7 @@ from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.hop import HOP
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
-from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.errors import InvalidArgument, not_a_manager
 
 
 class ShareHandlers:
@@ -23,6 +23,6 @@ class ShareHandlers:
         if not (path := call.text("path")).startswith("/") or "\0" in path:
             raise InvalidArgument("path: give the share's absolute mount point", field="path")
         if call.text("node") and HOP not in call.request.headers:
-            return await self._cluster.forward(call, Unavailable(WORKER))
+            return await self._cluster.forward(call, not_a_manager(WORKER))
         await self._shares.forget(path)
         return call.empty()

@@ -30,7 +30,13 @@ from shoal.common.engine_http.router import Handler, Router, handlers_of, handle
 from shoal.model.api import shoal_routes
 from shoal.model.api.volume_transfer import VolumeUse, VolumeUser
 from shoal.model.apps.project_binds import SeedState
-from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    Conflict,
+    FailedPrecondition,
+    NotFound,
+    not_a_manager,
+)
 
 _SERVICE = "com.docker.swarm.service.name"
 
@@ -52,7 +58,7 @@ class VolumeArchiveHandlers:
     async def _on_its_node(self, handler: Handler, call: Call) -> web.StreamResponse:
         check_volume(call.text("name"), "", {})
         if call.text("node") and HOP not in call.request.headers:
-            return await self._cluster.forward(call, Unavailable(WORKER))
+            return await self._cluster.forward(call, not_a_manager(WORKER))
         return await handler(call)
 
     @handles(shoal_routes.VOLUME_STATUS)

@@ -147,8 +147,8 @@ class Script:
         said, status = await errors, await process.wait()
         if status:
             reason = last_lines(said or output, {**launch_of(self._container).env, **self._env})
-            message = f"{self._title} failed with exit code {status}: {reason}"
-            raise ScriptFailed(message.removesuffix(": "), status)
+            message = f"{self._title} failed with exit code {status}"
+            raise ScriptFailed(f"{message}: {reason}" if reason else message, status)
         self.warnings, self.doubts = _marked(said, WARNING), _marked(said, DOUBT)
 
 

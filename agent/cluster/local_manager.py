@@ -18,8 +18,7 @@ from shoal.common.cluster import advertise
 from shoal.common.cluster.known_managers import save_managers
 from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
-from shoal.common.engine_http.error_statuses import error_from_status
-from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.common.engine_http.unix_client import LOCAL_MANAGER, UnixClient
 from shoal.common.host.config import HostConfig
 from shoal.common.host.damaged_files import DamagedFiles
@@ -36,7 +35,13 @@ from shoal.common.pki.certificates import Role
 from shoal.model.api.shoal_routes import MANAGER_INFO
 from shoal.model.backup import HostState
 from shoal.model.defaults import spec_of_init, with_cluster_defaults, with_init_settings
-from shoal.model.errors import ClusterError, FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    FailedPrecondition,
+    InvalidArgument,
+    Unavailable,
+    not_a_manager,
+)
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import ClusterSpec, InitRequest
 from shoal.model.store_health import OF_STORE
@@ -136,7 +141,7 @@ class LocalManager:
         except TimeoutError as error:
             raise Unavailable("reading the backup took too long, see the log") from error
         if status != _OK:
-            raise _error(status, answer)
+            raise error_from_response(status, answer)
         self._saved_managers = []  # the manager has replaced the file
         return answer
 
@@ -174,7 +179,7 @@ class LocalManager:
             if status == _OK:
                 return
             if status < _SERVER_ERROR:
-                raise _error(status, body)
+                raise error_from_response(status, body)
             # The manager is not the leader yet, or the settings have just changed.
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -255,7 +260,7 @@ def check_force_new_cluster(
             " host's tasks, and a manager's copy of the store; volumes and images stay"
         )
     if role is not Role.MANAGER:
-        raise Unavailable(WORKER_CANNOT_FORCE)
+        raise not_a_manager(WORKER_CANNOT_FORCE)
     if is_locked(config):
         raise Unavailable(LOCKED_MESSAGE)
     own = (config.address, config.manager_address)
@@ -288,7 +293,3 @@ def check_restore_in_place(role: Role, removed: str, *, force: bool) -> None:
             "this host is a manager: add --force to replace its cluster's state with the"
             " backup. Everything created or changed since the backup is lost"
         )
-
-
-def _error(status: int, body: bytes) -> ClusterError:
-    return error_from_status(status, parse_error(status, body).message)

@@ -14,20 +14,21 @@ import msgspec
 from msgspec.structs import replace
 
 from manager.access.ownership import image_apps, kept_specs, known_apps
-from manager.agents.node_queries import AskAgent
+from manager.agents.node_queries import AskAgent, no_response
 from manager.control.operations import Operations
 from manager.store.keyed_changes import edit
 from manager.view import managers_in
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.engine_http.callers import caller_apps
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.records import AppImages
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.apps.versions import app_of
 from shoal.model.changes import Change, Group
-from shoal.model.errors import ClusterError, NotFound, PermissionDenied, Unavailable
+from shoal.model.errors import ClusterError, ErrorCode, NotFound, PermissionDenied, Unavailable
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.ids import NodeID
 from shoal.model.service_images import image_names
@@ -39,7 +40,7 @@ _ID = re.compile(r"(sha256:)?[0-9a-f]{4,64}")
 _KEPT_IMAGES = 300
 _REMEMBERED_ANSWERS = 1000
 _ANSWER_SECONDS = 30.0
-_OK, _NOT_FOUND = 200, 404
+_OK = 200
 
 
 class _Copy(msgspec.Struct, frozen=True, rename="pascal"):
@@ -54,10 +55,6 @@ class _Descriptor(msgspec.Struct, frozen=True):
 
 class _Distribution(msgspec.Struct, frozen=True, rename="pascal"):
     descriptor: _Descriptor
-
-
-class _Error(msgspec.Struct, frozen=True):
-    message: str
 
 
 def is_image_id(text: str) -> bool:
@@ -167,7 +164,7 @@ class ImageRights:
                 raise Unavailable(
                     f"node {node.hostname} did not report whose image"
                     f" {replace(reference, digest=None).familiar} is: try again"
-                ) from error
+                ).with_code(ErrorCode.NODE_SILENT) from error
         return copies
 
     async def _check_registry(self, reference: Reference, login: str) -> None:
@@ -196,12 +193,11 @@ class ImageRights:
                 status, body = await self._ask_agent(node, path, headers)
             if status == _OK:
                 return msgspec.json.decode(body, type=kind)
-            message = msgspec.json.decode(body, type=_Error).message
         except TimeoutError as error:
-            raise Unavailable(f"no response within {_ANSWER_SECONDS:.0f} s") from error
+            raise no_response(_ANSWER_SECONDS) from error
         except msgspec.MsgspecError as error:
             raise Unavailable(f"the response of node {node} cannot be read: {error}") from error
-        raise NotFound(message) if status == _NOT_FOUND else Unavailable(message)
+        raise error_from_response(status, body)
 
 
 def _refusal(image: str, reason: str) -> PermissionDenied:

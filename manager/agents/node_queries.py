@@ -8,7 +8,7 @@ from typing import TypeVar
 import msgspec
 
 from shoal.common.aio.stalls import awake_timeout
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, ErrorCode, Unavailable
 from shoal.model.ids import NodeID
 
 T = TypeVar("T")
@@ -36,7 +36,7 @@ class NodeQueries:
             async with self._connections, awake_timeout(self._seconds):
                 return await self._ask(node, target, {})
         except TimeoutError as error:
-            raise Unavailable(f"no response within {self._seconds:g} s") from error
+            raise no_response(self._seconds) from error
 
     async def read(self, node: NodeID, target: str, kind: type[T]) -> T:
         """GET and decode JSON; raise `ClusterError` on a non-200 or invalid response."""
@@ -58,3 +58,7 @@ class NodeQueries:
         """Return the node's version of Shoal, such as `0.2.0`; None without a response."""
         found = await self.read_or_none(node, "/version", _Version)
         return found.git_commit.removeprefix("shoal-") if found else None
+
+
+def no_response(seconds: float) -> Unavailable:
+    return Unavailable(f"no response within {seconds:g} s").with_code(ErrorCode.UNREACHABLE)

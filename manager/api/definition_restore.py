@@ -25,7 +25,7 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.capabilities import Capability
-from shoal.model.errors import PermissionDenied, Unimplemented
+from shoal.model.errors import ErrorCode, PermissionDenied, Unimplemented
 
 
 class DefinitionRestoreHandlers:
@@ -64,7 +64,9 @@ class DefinitionRestoreHandlers:
         backend, operations = self._backend, self._operations
         app, request = call.parts["app"], await call.body(DefinitionRestoreRequest)
         if caller_is_limited():
-            raise PermissionDenied("restoring an app's definition needs the role admin")
+            raise PermissionDenied(
+                "restoring an app's definition needs the role admin"
+            ).with_code(ErrorCode.NEEDS_ADMIN)
         check_app_name(app)
         check_request(volume_request(request))
         if request.source is not None:

@@ -25,8 +25,7 @@ from manager.replication.requests import (
 from manager.replication.status import requested_statuses, volume_statuses, without_quorum
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.client_request import build_target
-from shoal.common.engine_http.error_statuses import error_from_status
-from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.replicated_volumes import (
@@ -145,7 +144,7 @@ class ReplicatedVolumeHandlers:
     async def _get(self, node: Node, target: str, kind: type[T]) -> T:
         status, body = await ask_node(self._backend.agents, node, "GET", target)
         if status != HTTPStatus.OK:
-            raise error_from_status(status, parse_error(status, body).message)
+            raise error_from_response(status, body)
         return msgspec.json.decode(body, type=kind)
 
 

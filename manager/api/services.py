@@ -143,7 +143,7 @@ def version_of(call: Call) -> int:
 def _warnings(spec: ServiceSpec) -> list[str]:
     """Return warnings about settings that are accepted but have no effect, or are unsafe."""
     return [
-        *task_warnings(spec.task_template),
+        *map(str, task_warnings(spec.task_template)),
         *volume_warnings(spec),
         *hidden_client_warnings(spec),
     ]

@@ -33,7 +33,7 @@ from shoal.model.api.volume_backups import (
 )
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Group
-from shoal.model.errors import FailedPrecondition, PermissionDenied
+from shoal.model.errors import ErrorCode, FailedPrecondition, PermissionDenied
 from shoal.model.volume_backups import AppRestore, RestoredVolume
 
 
@@ -156,7 +156,9 @@ class VolumeBackupHandlers:
                 )
         if request.source is not None:
             if caller_is_limited():
-                raise PermissionDenied("naming a storage needs the role admin, not deployer")
+                raise PermissionDenied(
+                    "naming a storage needs the role admin, not deployer"
+                ).with_code(ErrorCode.NEEDS_ADMIN)
             check_destination(request.source.destination, request.source.credentials)
         await self._backend.read(call)
         restore_requests.check_idle(self._memory, call.parts["app"])

@@ -28,7 +28,7 @@ from shoal.model.access.api import Role
 from shoal.model.access.records import AccessSettings, AppUser, EndedSession, OidcProvider, User
 from shoal.model.api.route import Route
 from shoal.model.api.route_table import find_route
-from shoal.model.errors import PermissionDenied, Unauthenticated, Unavailable
+from shoal.model.errors import ErrorCode, PermissionDenied, Unauthenticated, Unavailable
 from shoal.model.git.reviews import REVIEW_HEADER
 from shoal.model.ingress.delivery import INGRESS_KEY_HEADER
 
@@ -80,7 +80,7 @@ class Gateway:
         if not role.includes(needed):
             raise PermissionDenied(
                 f"{request.method} {path} needs the role {needed}, not {role}"
-            )
+            ).with_code(ErrorCode.NEEDS_ADMIN if needed is Role.ADMIN else "")
         review = next((v for k, v in request.headers if k.lower() == REVIEW_HEADER.lower()), "")
         apps = apps_for_request(view, principal.apps, route, parts.get("app", ""), review)
         caller = replace(principal, apps=apps).caller(client.via, client.address)

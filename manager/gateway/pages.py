@@ -9,6 +9,7 @@ from aiohttp import web
 from manager import dashboard
 from manager.gateway.browser_security import PAGE_POLICY
 from shoal.common.engine_http.call import Call
+from shoal.common.engine_http.error_responses import unknown_route
 from shoal.model.errors import NotFound
 
 STATIC = Path(dashboard.__file__).with_name("static")
@@ -28,7 +29,7 @@ async def serve_file(call: Call) -> web.StreamResponse:
     name = call.path[1:] or "index.html"
     content_type = CONTENT_TYPES.get(Path(name).suffix)
     if content_type is None or not _PATH.fullmatch(name):
-        raise NotFound("page not found")
+        raise unknown_route()
     accepted = call.request.headers.get("Accept-Encoding", "")
     content, encoding = await asyncio.to_thread(_read, name, accepted)
     has_hash = name.startswith("assets/")
@@ -50,4 +51,4 @@ def _read(name: str, accepted: str) -> tuple[bytes, str]:
             return file.read_bytes(), encoding
     if name == "index.html":
         raise NotFound("the dashboard is not built in this checkout: run ./scripts/install")
-    raise NotFound("page not found")
+    raise unknown_route()

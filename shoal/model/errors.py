@@ -18,10 +18,32 @@
 Adapters convert foreign errors (etcd, gRPC, OSError) to one of these where they occur. Only the
 two edges convert them further: `shoal.common.engine_http` to HTTP statuses,
 `shoal.common.cluster.rpc` to gRPC codes. Both tables cover every class.
+
+Code that must tell two errors of one class apart reads `ErrorCode`, never the message.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from enum import StrEnum
 from typing import Self
+
+CODE_METADATA = "shoal-code"
+"""The key of an error's code in the trailing metadata of a gRPC call."""
+
+
+class ErrorCode(StrEnum):
+    """The causes that callers decide by. `docs/reference/api-errors.md` describes each."""
+
+    OUT_OF_SEQUENCE = "OutOfSequence"
+    UNKNOWN_ROUTE = "UnknownRoute"
+    NOT_A_MANAGER = "NotAManager"
+    NEEDS_ADMIN = "NeedsAdmin"
+    FOLLOW_WITH_RANGE = "FollowWithRange"
+    NODE_SILENT = "NodeSilent"
+    UNREACHABLE = "Unreachable"
+
+
+TEMPORARY_CODES = (ErrorCode.NODE_SILENT, ErrorCode.UNREACHABLE)
+"""The same request may succeed later, whatever the error's class."""
 
 
 class ClusterError(Exception):
@@ -29,6 +51,12 @@ class ClusterError(Exception):
 
     field = ""
     """The path of the request field that caused the error, if any."""
+    code = ""
+    """An `ErrorCode`, or any code that a peer has sent: a newer one may know more."""
+
+    def with_code(self, code: str) -> Self:
+        self.code = code
+        return self
 
 
 class InvalidArgument(ClusterError):
@@ -68,6 +96,8 @@ class Conflict(ClusterError):
 class OutOfSequence(Conflict):
     """An update based on a stale version; a separate class, as Docker returns 500 for it."""
 
+    code = ErrorCode.OUT_OF_SEQUENCE
+
 
 class FailedPrecondition(ClusterError):
     """The request is valid, but the cluster's state does not allow it (no quorum, in use)."""
@@ -103,6 +133,23 @@ class Unimplemented(ClusterError):
 
 class Internal(ClusterError):
     """A bug in Shoal. The log has the details; the message is for the user."""
+
+
+def not_a_manager(sentence: str) -> Unavailable:
+    return Unavailable(sentence).with_code(ErrorCode.NOT_A_MANAGER)
+
+
+def causes_of(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield an error, and those that it was raised from."""
+    while error is not None:
+        yield error
+        error = error.__cause__
+
+
+def code_of(error: ClusterError) -> str:
+    """Return an error's code, if any. One that rewords a temporary error keeps that code."""
+    codes = (cause.code for cause in causes_of(error) if isinstance(cause, ClusterError))
+    return error.code or next((code for code in codes if code in TEMPORARY_CODES), "")
 
 
 def first_of(error: Exception) -> Exception:

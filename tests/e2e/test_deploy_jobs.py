@@ -219,6 +219,8 @@ def test_variables_of_the_job_reach_no_service_or_build(source):
         ({"image": "busybox", "privileged": True}, "Privileged", False),
         ({"image": "busybox", "env_file": "/proc/self/environ"}, "leads out", False),
         ({"image": "busybox", "volumes": ["../..:/git"]}, "leads out", False),
+        ({"image": "busybox", "env_file": "local.env"}, "only the repository's files", False),
+        ({"image": "busybox:${TAG:?}"}, "only the repository's files", False),
         ({"build": "http://REGISTRY/a.git"}, "error fetching", True),
         ({"image": "REGISTRY/a"}, "cannot be reached", True),
         ({"build": {"dockerfile_inline": "FROM REGISTRY/a"}}, "cannot be reached", True),

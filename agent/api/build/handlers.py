@@ -101,7 +101,7 @@ class BuildProgress:
         pending, self._pending = self._pending, []
         for message in pending:
             await stream.json(message)
-        code = {"code": error.code} if isinstance(error, CommandFailed) else {}
+        code = {"code": error.exit_code} if isinstance(error, CommandFailed) else {}
         detail = {**code, "message": str(error)}
         await stream.json({"errorDetail": detail, "error": str(error)})
         return stream.response

@@ -37,9 +37,9 @@ _TEMPORARY = "build-"
 class CommandFailed(ClusterError):
     """A command exited with a non-zero code."""
 
-    def __init__(self, message: str, code: int) -> None:
+    def __init__(self, message: str, exit_code: int) -> None:
         super().__init__(message)
-        self.code = code
+        self.exit_code = exit_code
 
 
 class BuildContainers:

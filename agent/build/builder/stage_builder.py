@@ -371,5 +371,5 @@ def _advising_emulator(image: Image) -> Iterator[None]:
         yield
     except CommandFailed as error:
         if advice := emulator_advice(platform_of(image)):
-            raise CommandFailed(f"{error}. {advice}", error.code) from error
+            raise CommandFailed(f"{error}. {advice}", error.exit_code) from error
         raise

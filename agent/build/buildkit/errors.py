@@ -11,7 +11,7 @@ from google.protobuf.any_pb2 import Any as Detail
 
 from agent.build.builder.context import Context
 from proto.buildkit import gateway_pb2
-from shoal.common.cluster.rpc import to_status
+from shoal.common.cluster.rpc import code_metadata, to_status
 from shoal.model.errors import ClusterError
 
 _DETAILS = "grpc-status-details-bin"
@@ -56,7 +56,7 @@ async def abort(context: Any, error: ClusterError) -> NoReturn:
         raise asyncio.CancelledError from error
     if isinstance(error, BuildFailed):
         status = gateway_pb2.Status(code=_UNKNOWN, message=str(error), details=error.details)
-        trailing = ((_DETAILS, status.SerializeToString()),)
+        trailing = ((_DETAILS, status.SerializeToString()), code_metadata(error))
         await context.abort(grpc.StatusCode.UNKNOWN, str(error), trailing)
     code, sentence, metadata = to_status(error)
     await context.abort(code, sentence, tuple(metadata))

@@ -10,6 +10,7 @@ import msgspec
 
 from shoal.model.errors import (
     ClusterError,
+    ErrorCode,
     Internal,
     NotFound,
     ResourceExhausted,
@@ -160,12 +161,14 @@ def rate_limited(domain: str, error: RegistryError) -> ResourceExhausted:
     when = ""
     if error.retry_after is not None:
         when = f" (retry in {error.retry_after:.0f} s)"
-    return ResourceExhausted(f"registry {domain} limits requests{when}: {error.text}")
+    message = f"registry {domain} limits requests{when}: {error.text}"
+    return ResourceExhausted(message).with_code(ErrorCode.UNREACHABLE)
 
 
 def unreachable(domain: str, reason: str) -> Unavailable:
     """Return the error for a registry that does not answer."""
-    return Unavailable(f"registry {domain} cannot be reached: {reason}")
+    message = f"registry {domain} cannot be reached: {reason}"
+    return Unavailable(message).with_code(ErrorCode.UNREACHABLE)
 
 
 def _reason(status: int, body: bytes) -> tuple[str, str]:

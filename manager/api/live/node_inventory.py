@@ -14,11 +14,12 @@ from manager.monitoring.problems.quorum import is_lost
 from manager.store.memory import Memory
 from manager.store.tables import tables_of
 from shoal.common.engine_http.client_request import build_target
-from shoal.common.engine_http.error_statuses import error_from_status
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.api.hosts import ContainerList, Inventory, StandaloneContainer
+from shoal.model.api.missing_answers import MissingAnswer
 from shoal.model.api.shoal_routes import VOLUME_REMOVE
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, Conflict, Unavailable
 from shoal.model.objects import Node
 
 LISTS: Mapping[str, str] = {
@@ -49,12 +50,11 @@ async def read_inventory(
     notices: list[str] = []
 
     async def ask(node: Node) -> None:
-        missing = f"The {kind} of {node.name} are missing"
         try:
             items = await _get(agents, node, LISTS[kind], _LIST_SECONDS)
             containers = await _get(agents, node, _CONTAINERS, _LIST_SECONDS)
         except ClusterError as error:
-            notices.append(f"{missing}: {error}")
+            notices.append(str(MissingAnswer(f"The {kind}", node.name, str(error))))
             return
         answer = inventory.HostAnswer(node.id, items, containers)
         try:
@@ -109,8 +109,10 @@ async def remove_volume(agents: AgentConnector, node: Node, name: str) -> None:
     """
     target = build_target(VOLUME_REMOVE.path(), query={"name": name})
     status, body = await ask_node(agents, node, "DELETE", target)
+    if status == HTTPStatus.CONFLICT:  # the status alone gives `AlreadyExists`
+        raise Conflict(parse_error(status, body).message)
     if status >= HTTPStatus.BAD_REQUEST:
-        raise error_from_status(status, parse_error(status, body).message)
+        raise error_from_response(status, body)
 
 
 async def ask_node(

@@ -11,7 +11,7 @@ import msgspec
 from manager.agents.agent_http import agent_client
 from manager.api.backend import Backend
 from shoal.common.engine_http.client_request import Request, build_target
-from shoal.model.errors import ClusterError, NotFound, Unavailable
+from shoal.model.errors import ClusterError, ErrorCode, NotFound, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.states import NodeState
 
@@ -65,6 +65,6 @@ class HostQuery:
 
 def _refusal(error: ClusterError) -> ClusterError:
     # An agent without this route forwards it to its manager, or reports that it has no manager.
-    if isinstance(error, NotFound) or "not a swarm manager" in str(error):
+    if isinstance(error, NotFound) or error.code == ErrorCode.NOT_A_MANAGER:
         return Unavailable("it runs an earlier version of Shoal")
     return error

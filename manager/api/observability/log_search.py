@@ -30,8 +30,9 @@ from shoal.common.engine_http.timestamps import (
     parse_nanoseconds,
     to_nanoseconds,
 )
+from shoal.model.api.missing_answers import LINES, MissingAnswer
 from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound
+from shoal.model.errors import ClusterError, ErrorCode, InvalidArgument, NotFound
 from shoal.model.ids import NodeID
 from shoal.model.logs.search import (
     CONTENT_TYPE,
@@ -96,7 +97,9 @@ def _search_of(backend: Backend, call: Call, task: str) -> LogSearch:
     if call.text("tail") and not (whole and 0 <= tail <= _MAX_TAIL):
         raise InvalidArgument(f"tail: it needs whole=1, and 0 to {_MAX_TAIL}", field="tail")
     if call.flag("follow") and ((call.text("after") and not whole) or call.text("before")):
-        raise InvalidArgument("follow cannot be combined with after or before", field="follow")
+        raise InvalidArgument(
+            "follow cannot be combined with after or before", field="follow"
+        ).with_code(ErrorCode.FOLLOW_WITH_RANGE)
     view = backend.operations.memory
     prefixes = removed_app_prefixes(view, call)
     return LogSearch(
@@ -203,15 +206,17 @@ class _ClusterSearch:
                 node.id in self._awaited,
                 isinstance(failure, InvalidArgument),
             )
-            reason = f"of {node.name} are missing: {failure}"
+            missing = MissingAnswer(LINES, node.name, str(failure))
             if is_first and is_refused and node.id not in self._reached:
                 raise failure
             if is_first:
-                await self._add_first(node.id, LogPage(warnings=(f"Lines {reason}",)))
+                await self._add_first(node.id, LogPage(warnings=(str(missing),)))
             if not self._search.follow or self._memory.node(node.id) is None:
                 return
             if node.id not in self._broken or is_refused:
-                self._broken[node.id] = "" if is_first else f"New lines {reason}"
+                self._broken[node.id] = (
+                    "" if is_first else str(missing._replace(what="New lines"))
+                )
                 await self._lines.put(())
             if is_refused:
                 return

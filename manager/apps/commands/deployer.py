@@ -47,6 +47,7 @@ from manager.apps.rollout.following import Follower
 from manager.apps.rollout.recording import new_rollout, recording
 from manager.apps.rollout.service_writer import scaling
 from manager.apps.state.app_records import AppRecords
+from manager.apps.volumes.converted_binds import ConvertedBinds
 from manager.apps.volumes.external_volumes import missing_volumes
 from manager.apps.volumes.project_binds import ProjectBinds
 from manager.apps.volumes.volume_options import changed_volumes
@@ -70,7 +71,7 @@ from shoal.model.apps.project_binds import BindRoot
 from shoal.model.apps.records import AppOrigin, ProjectOrigin
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import ENGINE_API, AppVersion, VersionState
-from shoal.model.apps.warnings import warning_notices, warnings_in, warnings_last
+from shoal.model.apps.warnings import warning_notices
 from shoal.model.changes import Change, Group
 from shoal.model.defaults import heartbeat_interval
 from shoal.model.errors import Conflict, InvalidArgument, NotFound
@@ -231,17 +232,17 @@ class Deployer:
         changes = await StartChecks(copy, self._ask_agent).with_obstacles(expected)
         canaries = await automatic_notices(copy, target, plan, self._ask_agent)
         details = (*plan.details, *canaries)
-        binds = intent.binds.details if isinstance(intent, Deploy) else ()
-        notices = (*intent.app.notices, *binds, *plan.notices, *details)
-        notices = warnings_last((*notices, *warning_notices(plan.warnings)))
+        binds = intent.binds if isinstance(intent, Deploy) else ConvertedBinds()
+        notices = dict.fromkeys((*intent.app.notices, *binds.details, *plan.notices, *details))
+        warnings = tuple(dict.fromkeys((*binds.earlier_warnings, *plan.warnings)))
         rows = await asyncio.to_thread(_volume_rows, copy, plan)
         shown = Plan(
             changes=changes,
             volumes=await asyncio.to_thread(
                 rows.planned, expected.later, intent.app.external_volumes
             ),
-            notices=notices,
-            warnings=warnings_in(notices),
+            notices=(*notices, *warning_notices(warnings)),
+            warnings=warnings,
             risks=plan.risks,
         )
         return shown, target.app

@@ -10,6 +10,7 @@ from decimal import Decimal
 
 import msgspec
 
+from shoal.model.apps.warnings import Notice
 from shoal.model.formats.units import parse_duration, parse_size
 from shoal.model.formats.wording import did_you_mean
 
@@ -29,22 +30,20 @@ class Findings(msgspec.Struct):
     """Errors and notices, each starting with a path. The dicts are ordered sets."""
 
     refusals: dict[str, None] = {}
-    notices: dict[str, None] = {}
+    notices: dict[Notice, None] = {}
 
     def merged_notices(self) -> tuple[str, ...]:
         """Return the notices, merging frequent repeats into one with a count."""
         paths: dict[str, list[str]] = {}
-        for notice in self.notices:
-            path, _, sentence = notice.partition(": ")
+        for sentence, path in self.notices:
             paths.setdefault(sentence, []).append(path)
         merged = []
         for notice in self.notices:
-            path, _, sentence = notice.partition(": ")
-            same = paths[sentence]
+            same = paths[notice.sentence]
             if len(same) <= _MAX_REPEATS:
-                merged.append(notice)
-            elif path == same[0]:
-                merged.append(f"{path} and {len(same) - 1} more: {sentence}")
+                merged.append(str(notice))
+            elif notice.place == same[0]:
+                merged.append(f"{same[0]} and {len(same) - 1} more: {notice.sentence}")
         return tuple(merged)
 
 
@@ -158,7 +157,7 @@ class Element:
 
     def notice(self, sentence: str) -> None:
         """Record a difference from Docker Compose."""
-        self._findings.notices[f"{self.path}: {sentence}"] = None
+        self._findings.notices[Notice(sentence, self.path)] = None
 
     def settle(self) -> None:
         """Exempt this element from the check for unknown keys."""

@@ -142,7 +142,7 @@ def _note_deploy_section(deploy: Element, spec: ServiceSpec) -> None:
             "not applied: the old task stops first, because only one can have the fixed address"
         )
     for warning in task_warnings(spec.task_template):
-        deploy["placement"].notice(warning.partition(": ")[2])
+        deploy["placement"].notice(warning.sentence)
 
 
 def as_job(service: Element, spec: ServiceSpec) -> ServiceSpec:

@@ -1,6 +1,5 @@
 """Validates converted specs, and reports errors by their Compose keys. Pure."""
 
-import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
@@ -17,8 +16,8 @@ from shoal.model.spec.task import ContainerSpec
 from shoal.model.validate.autoscaling import SCALE_FIELD
 from shoal.model.validate.network import check_network
 from shoal.model.validate.service import check_service
+from shoal.model.validate.spec_errors import without_field
 
-_ERROR = re.compile(r"(?:rpc error: code = \w+ desc = )?(?:([A-Z]\S*): )?(.*)", re.DOTALL)
 _OF_CONTAINERS = {
     "Args": "command",
     "CapabilityAdd": "cap_add",
@@ -91,7 +90,7 @@ def refusing(element: Element, keys: Mapping[str, str] | None = None) -> Iterato
     try:
         yield
     except ClusterError as error:
-        field, sentence = _ERROR.findall(str(error))[0]
+        field, sentence = without_field(error)
         if field == SCALE_FIELD and element[SCALE_KEY].is_given:
             element[SCALE_KEY].refuse(sentence)
             return

@@ -88,7 +88,7 @@ def read_pasted(
         written=written,
         document=document,
         notices=(
-            *reader.warnings,
+            *map(str, reader.warnings),
             *(f"services.{name}.build: not built: its image is pulled" for name in unbuilt),
         ),
         missing_variables=tuple(sorted(reader.interpolator.unset)),

@@ -154,7 +154,7 @@ def read_project(
     sources = deployed_sources(loaded, written.directory, specs)
     document = with_relative_sources(loaded, written.directory, sources)
     files = converted(document, written.stand_ins, specs)
-    # Strip line numbers, which an edit shifts.
-    warnings = (warning.partition(": ")[2] for warning in reader.warnings)
+    # Without line numbers, which an edit shifts.
+    warnings = (warning.sentence for warning in reader.warnings)
     app = replace(files.app, notices=(*warnings, *files.app.notices))
     return replace(files, app=app), reader

@@ -14,7 +14,7 @@ from shoal.model.apps.versions import short_name
 from shoal.model.autoscaling.settings import SCALE_LABEL
 from shoal.model.capabilities import Capability, reported_capabilities
 from shoal.model.endpoint_options import has_endpoint_options
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import ErrorCode, FailedPrecondition, InvalidArgument
 from shoal.model.ingress.domain_label import TLS_PORT_LABEL
 from shoal.model.objects import Node
 from shoal.model.shoal_labels import OVERLAP, is_on
@@ -77,17 +77,18 @@ async def check_node_versions(view: View, plan: DeployPlan, ask: AskAgent) -> No
             " the network another name to create a larger one"
         )
     retry = f"{', '.join(silent)} did not report a version within {_SECONDS:.0f} s, try again"
-    refusals = []
+    refusals, code = [], ""
     for spec, feature in new_uses:
         needed = feature.capability
         if (old := _lacking(found, needed)) or (silent and feature.needs_answer):
             advice = f"upgrade {', '.join(old)}" if old else retry
+            code = code if old else ErrorCode.NODE_SILENT
             refusals.append(
                 f"service {short_name(spec)} uses {needed.wording}, which needs Shoal"
                 f" {needed.since} on all nodes: {advice}"
             )
     if refusals:
-        raise InvalidArgument.listing(refusals)
+        raise InvalidArgument.listing(refusals).with_code(code)
 
 
 async def require_new_managers(view: View, ask: AskAgent, needed: Capability) -> None:

@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec.structs import replace
 
-from manager.agents.node_queries import AskAgent
+from manager.agents.node_queries import AskAgent, no_response
 from manager.apps.compose.app_spec import AppService, AppSpec
 from manager.apps.render.platform_notices import (
     mismatch_notices,
@@ -22,11 +22,18 @@ from manager.apps.render.platform_notices import (
 from manager.capabilities import nodes_without_image_sharing
 from manager.view import View, managers_in
 from shoal.common.aio.stalls import awake_timeout
+from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.api.apps import DeployRequest
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.versions import short_name
 from shoal.model.defaults import image_of, image_registry
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import (
+    TEMPORARY_CODES,
+    ClusterError,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 from shoal.model.formats.image_reference import Reference, parse_reference
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.registry_auth import RegistryAuth, auth_for, encode_auth
@@ -60,10 +67,6 @@ class _Image(SwarmJSON, frozen=True):
     repo_digests: tuple[str, ...] | None = None
 
 
-class _Error(msgspec.Struct, frozen=True):
-    message: str
-
-
 class _Pin(msgspec.Struct, frozen=True):
     """An image name with its digest, and its platforms if known."""
 
@@ -83,6 +86,7 @@ class ImagePinner:
         self._built: set[str] = set()
         self._notices: list[str] = []
         self._refusals: list[str] = []
+        self._code = ""
 
     async def pinned(self, app: AppSpec) -> AppSpec:
         """Return the app with its images pinned; raise if any image is missing."""
@@ -98,7 +102,7 @@ class ImagePinner:
                 for name, service in app.services.items()
             }
         if self._refusals:
-            raise InvalidArgument.listing(sorted(self._refusals))
+            raise InvalidArgument.listing(sorted(self._refusals)).with_code(self._code)
         return replace(
             app,
             services={name: task.result() for name, task in tasks.items()},
@@ -123,6 +127,8 @@ class ImagePinner:
             self._refusals.append(
                 f"service {short_name(spec)}: image {image_of(spec)}: {error}"
             )
+            if error.code in TEMPORARY_CODES:
+                self._code = error.code
             return service
         pinned, is_built = _with_pin(spec, pin), image_of(spec) in self._built
         self._notices += mismatch_notices(spec, pin.platforms)
@@ -234,10 +240,11 @@ class ImagePinner:
             async with awake_timeout(ANSWER_SECONDS):
                 status, body = await self._ask_agent(host, path, headers)
             if status != _OK:
-                raise NotFound(msgspec.json.decode(body, type=_Error).message)
+                refusal = parse_error(status, body)
+                raise NotFound(refusal.message).with_code(refusal.code)
             return msgspec.json.decode(body, type=kind)
         except TimeoutError as error:
-            raise Unavailable(f"no response within {ANSWER_SECONDS:.0f} s") from error
+            raise no_response(ANSWER_SECONDS) from error
         except msgspec.MsgspecError as error:
             raise Unavailable(f"the response of node {host} cannot be read: {error}") from error
 

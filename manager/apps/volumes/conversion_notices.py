@@ -3,16 +3,15 @@
 from collections.abc import Iterator, Mapping, Sequence
 
 from manager.apps.compose.app_spec import AppService, AppSpec, ProjectBind
-from manager.apps.specs.mount_summary import PathLine, merged_lines
+from manager.apps.specs.mount_summary import SUBJECTS, PathLine, Subject, merged_lines
 from manager.apps.volumes.bind_contents import Root
 from manager.apps.volumes.bind_mounts import BindMounts, Images
 from manager.apps.volumes.seed_states import VolumeState
-from manager.apps.volumes.writable_bind_advice import WritableBindAdvice, is_data_file
+from manager.apps.volumes.writable_bind_advice import is_data_file
 from manager.view import View
 from shoal.model.apps.project_binds import Content, PathKind, is_data_image
 from shoal.model.apps.risks import RiskKind, RiskyChange, service_risk
 from shoal.model.apps.versions import short_name
-from shoal.model.apps.warnings import warning_notices
 from shoal.model.defaults import is_global, mounts_in
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import counted, first_names
@@ -29,18 +28,10 @@ def path_notices(
     mounts: BindMounts,
     roots: Mapping[str, Root],
 ) -> tuple[list[str], list[str]]:
-    """Return one line for each path, and advice: for the deploy, and only for a dry run.
-
-    A deploy gives its advice on a path once, when it creates the volume.
-    """
-    notices, details = merged_lines(
+    """Return one line for each path: for the deploy, and only for a dry run."""
+    return merged_lines(
         line for one in services.values() for line in _bind_lines(view, app, one, mounts, roots)
     )
-    known = {path for path, root in roots.items() if root.is_known}
-    for lines, paths in ((notices, roots.keys() - known), (details, known)):
-        advice = WritableBindAdvice(services.values(), roots, paths)
-        lines.extend((*advice.notices(), *warning_notices(advice.warnings())))
-    return notices, details
 
 
 def _bind_lines(
@@ -51,14 +42,15 @@ def _bind_lines(
     before = present.spec if present is not None else ServiceSpec()
     for bind in service.binds:
         if bind.config:
-            text, is_same = (
-                f"becomes config {bind.config}",
-                _has_config(view, app, before, bind),
-            )
+            text = plural = f"{bind.path} becomes config {bind.config}"
+            is_same = _has_config(view, app, before, bind)
         else:
-            text = _outcome(service.spec, bind, roots[mounts.layout.root_of(bind.path)])
+            root = roots[mounts.layout.root_of(bind.path)]
+            text, plural = (
+                f"{bind.path} {_outcome(service.spec, bind, root, who)}" for who in SUBJECTS
+            )
             is_same = all(mount in mounts_in(before) for mount in mounts.of(service, bind))
-        yield PathLine(short_name(service.spec), bind.path, f"{bind.path} {text}", not is_same)
+        yield PathLine(short_name(service.spec), bind.path, text, plural, not is_same)
 
 
 def _has_config(view: View, app: AppSpec, spec: ServiceSpec, bind: ProjectBind) -> bool:
@@ -72,7 +64,7 @@ def _has_config(view: View, app: AppSpec, spec: ServiceSpec, bind: ProjectBind) 
     return any(config.id in ids and config.data in data for config in view.configs())
 
 
-def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
+def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root, who: Subject) -> str:
     if (volume := root.wanted_volume) is None:
         if root.is_missing:
             return "does not exist, and becomes an empty read-only directory"
@@ -81,7 +73,9 @@ def _outcome(spec: ServiceSpec, bind: ProjectBind, root: Root) -> str:
         return f"becomes part of volume {volume.name}"
     if not root.is_writable:
         why = "has data that the app wrote" if root.keeps_data else "another service uses"
-        return f"stays volume {volume.name}, which {why}; the service stays on its node"
+        return (
+            f"stays volume {volume.name}, which {why}; {who.does('stays', 'stay')} on its node"
+        )
     is_pinned = not is_global(spec) and is_on(spec.labels, PIN_VOLUMES, default=True)
     where = "" if is_pinned else ", with a separate copy on each node"
     return f"becomes volume {volume.name}{where}; {_filling(root)}"

@@ -16,6 +16,7 @@ class ConvertedBinds(msgspec.Struct, frozen=True, kw_only=True):
         not_uploaded: paths whose files the cluster lacks. Allowed only in a plan.
         released: volumes without app data that no bind needs any more.
         details: notices that only a dry run shows.
+        earlier_warnings: those that an earlier deploy has given, and only a dry run repeats.
     """
 
     volumes: Mapping[str, BindVolume] = msgspec.field(default_factory=dict)
@@ -23,4 +24,5 @@ class ConvertedBinds(msgspec.Struct, frozen=True, kw_only=True):
     not_uploaded: tuple[str, ...] = ()
     released: frozenset[str] = frozenset()
     details: tuple[str, ...] = ()
+    earlier_warnings: tuple[str, ...] = ()
     risks: tuple[RiskyChange, ...] = ()

@@ -9,9 +9,9 @@ import msgspec
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.view import View
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.api.host_paths import MAX_PATHS, OLD_VERSION, PathKind, PathState, PathSurvey
+from shoal.model.api.host_paths import MAX_PATHS, PathKind, PathState, PathSurvey
 from shoal.model.api.shoal_routes import HOST_PATHS
-from shoal.model.errors import ClusterError, PermissionDenied
+from shoal.model.errors import ClusterError, ErrorCode, PermissionDenied
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
@@ -29,7 +29,9 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
     if not wanted:
         return {}
     if caller_is_limited():
-        raise PermissionDenied(f"the host path {wanted[0]} needs the role admin, not deployer")
+        raise PermissionDenied(
+            f"the host path {wanted[0]} needs the role admin, not deployer"
+        ).with_code(ErrorCode.NEEDS_ADMIN)
     survey: dict[str, dict[NodeID, PathState]] = {path: {} for path in wanted}
     queries = NodeQueries(ask, _SECONDS)
 
@@ -49,8 +51,9 @@ async def survey_paths(view: View, ask: AskAgent, paths: Iterable[str]) -> PathS
 async def _states(
     node: Node, paths: Sequence[str], queries: NodeQueries
 ) -> Mapping[str, PathState]:
-    def unknown(why: str) -> dict[str, PathState]:
-        return dict.fromkeys(paths, PathState(kind=PathKind.UNKNOWN, error=why))
+    def unknown(why: str, *, is_old: bool = False) -> dict[str, PathState]:
+        state = PathState(kind=PathKind.UNKNOWN, error=why, is_node_too_old=is_old)
+        return dict.fromkeys(paths, state)
 
     if node.state is NodeState.DOWN:
         return unknown("it is down")
@@ -59,8 +62,10 @@ async def _states(
         status, body = await queries.get(node.id, f"{HOST_PATHS.path()}?{query}")
     except ClusterError:
         return unknown("it does not respond")
-    if status != 200:  # a 0.2 worker rejects this as a manager route
-        return unknown(OLD_VERSION if status in (404, 501, 503) else f"status {status}")
+    if status in (404, 501, 503):  # a 0.2 worker rejects this as a manager route
+        return unknown("it runs a version before 0.3", is_old=True)
+    if status != 200:
+        return unknown(f"status {status}")
     try:
         states = msgspec.json.decode(body, type=dict[str, PathState])
     except msgspec.MsgspecError:

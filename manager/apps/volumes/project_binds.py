@@ -29,6 +29,7 @@ from manager.apps.volumes.folder_sources import (
     with_relative_sources,
 )
 from manager.apps.volumes.seed_states import VolumeState, volume_states
+from manager.apps.volumes.writable_bind_advice import WritableBindAdvice
 from manager.control.operations import Operations
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.callers import caller_is_limited
@@ -111,6 +112,14 @@ class ProjectBinds:
         notices, details = conversion_notices.path_notices(
             self._view, app, chosen, mounts, roots
         )
+        # A deploy gives its advice on a path once, when it creates the volume.
+        known = {path for path, root in roots.items() if root.is_known}
+        new, earlier = (
+            WritableBindAdvice(chosen.values(), roots, paths)
+            for paths in (roots.keys() - known, known)
+        )
+        notices += new.notices()
+        details += earlier.notices()
         for root in roots.values():
             notices += conversion_notices.silence_notices(root)
             notices += file_edits.left_out_again(root)
@@ -127,10 +136,12 @@ class ProjectBinds:
                 if path in self._left or not self._states[volume.name].may_be_written
             ),
             details=tuple(details),
+            earlier_warnings=tuple(earlier.warnings()),
             risks=tuple(self._risks(app, roots)),
         )
         services = {**app.services, **{key: mounts.added_to(s) for key, s in chosen.items()}}
-        app = replace(app, warnings=(*app.warnings, *self._warnings(chosen, mounts, roots)))
+        warnings = (*app.warnings, *new.warnings(), *self._warnings(chosen, mounts, roots))
+        app = replace(app, warnings=warnings)
         return replace(app, services=services, notices=(*app.notices, *notices)), outcome
 
     def _warnings(

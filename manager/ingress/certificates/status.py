@@ -56,8 +56,9 @@ def status_of(inventory: Inventory, name: str, now: datetime) -> CertificateStat
             row = replace(row, state=CertificateState.PENDING, message="being ordered")
     ends = [cert.not_after for cert in inventory.covering(name) if cert.expired]
     if is_stand_in and ends:
-        message = f"its certificate expired on {max(ends):%Y-%m-%d}; {row.message}"
-        return replace(row, state=CertificateState.EXPIRED, message=message.removesuffix("; "))
+        message = f"its certificate expired on {max(ends):%Y-%m-%d}"
+        message += f"; {row.message}" if row.message else ""
+        return replace(row, state=CertificateState.EXPIRED, message=message)
     return row
 
 

@@ -20,7 +20,7 @@ from shoal.cli.binds.entries import Entry
 from shoal.cli.binds.folder_users import FolderUsers
 from shoal.cli.binds.git import has_uncommitted_changes
 from shoal.cli.binds.scan import Scan, check_subpath, check_unchanged, scan_root
-from shoal.cli.client.api import Client
+from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.compose.project import Project
 from shoal.cli.compose.relative_binds import (
     binds_folder_by_path,
@@ -39,7 +39,7 @@ from shoal.model.apps.project_binds import (
     UploadedFiles,
     image_name,
 )
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
+from shoal.model.errors import ClusterError, FailedPrecondition
 from shoal.model.formats.units import format_size
 from shoal.model.formats.wording import counted
 
@@ -140,9 +140,7 @@ class BindFiles:
         path = APP_BINDS.path(app=project.name)
         try:
             return await self._client.call("POST", path, list[BindRoot], body=request)
-        except NotFound as error:
-            if "page not found" not in str(error):
-                raise
+        except UnknownRoute as error:
             if not sources:
                 return []
             raise FailedPrecondition(

@@ -1,4 +1,4 @@
-"""Reads logs: through the search of all nodes, or one service's as `docker` does."""
+"""Reads logs: through the search of all nodes, or one task's as `docker` does."""
 
 import re
 from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
@@ -7,18 +7,18 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.targets import node_names, service_spec
+from shoal.cli.apps.targets import Replica, service_spec
 from shoal.cli.client.api import Client, Query
 from shoal.cli.client.json_lines import json_lines
 from shoal.common.engine_http.frames import SYSTEM_ERROR
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.apps import ServiceStatus
+from shoal.model.api.missing_answers import LINES, MissingAnswer
 from shoal.model.api.shoal_routes import LOG_SEARCH
-from shoal.model.errors import InvalidArgument, Unavailable
+from shoal.model.errors import ErrorCode, InvalidArgument, Unavailable
 from shoal.model.logs.search import MAX_LIMIT, LogPage
 
 _PREFIX = re.compile(rb"(\S+) \S*com\.docker\.swarm\.task\.id=(\w+)\S* ")
-_NODE_FAILURE = re.compile(r"(?:^|, )node (\w+) is not available: ")
 _QUERY = {"stdout": "1", "stderr": "1", "timestamps": "1", "details": "1"}
 
 
@@ -31,32 +31,25 @@ class LogLine(NamedTuple):
 
 
 async def read_log(
-    client: Client, service: ServiceStatus, query: Mapping[str, str], task_id: str = ""
+    client: Client, service: ServiceStatus, query: Mapping[str, str], replica: Replica
 ) -> AsyncIterator[list[LogLine]]:
-    """Stream log lines. Raise Unavailable at the end if a node's logs are missing."""
+    """Stream a task's log lines. Raise Unavailable at the end if its node does not respond."""
     container = (await service_spec(client, service)).task_template.container_spec
     splitter = LineSplitter(terminal=container is not None and container.tty)
-    path = f"/tasks/{task_id}/logs" if task_id else f"/services/{service.id}/logs"
+    path = f"/tasks/{replica.task_id}/logs"
     async with client.stream("GET", path, query={**_QUERY, **query}) as chunks:
         async for chunk in chunks:
             lines = list(splitter.feed(chunk))
             yield [_parse(line) for stream, line in lines if stream != SYSTEM_ERROR]
             if lines and lines[-1][0] == SYSTEM_ERROR:
-                reasons = lines[-1][1].decode(errors="replace").split("reasons: ", 1)[-1]
-                raise Unavailable(await _missing_lines(client, service, reasons.strip()))
+                missing = MissingAnswer(LINES, replica.host, _reason(lines[-1][1]))
+                raise Unavailable(str(missing))
     yield [_parse(line) for _, line in splitter.last_line()]
 
 
-async def _missing_lines(client: Client, service: ServiceStatus, reasons: str) -> str:
-    """Reword Swarm's error like the warnings of a log search: a line for each node, by name."""
-    _, *parts = _NODE_FAILURE.split(reasons)
-    if not parts:
-        return f"logs of {service.name} are missing: {reasons}"
-    names = await node_names(client)
-    return "\n".join(
-        f"Lines of {names.get(node) or node} are missing: {reason}"
-        for node, reason in zip(parts[::2], parts[1::2], strict=True)
-    )
+def _reason(swarm_error: bytes) -> str:
+    """Return why a node's logs are missing, from the sentence with which Swarm ends a log."""
+    return swarm_error.decode(errors="replace").split(" is not available: ", 1)[-1].strip()
 
 
 async def search_logs(
@@ -78,7 +71,7 @@ async def search_logs(
             async for page in _pages(client, [*words, ("after", after), ("follow", "1")]):
                 yield page
         except InvalidArgument as error:
-            if "follow cannot be combined" not in str(error):
+            if error.code != ErrorCode.FOLLOW_WITH_RANGE:
                 raise
             async for page in _follow_on_old_manager(client, query, after):
                 yield page

@@ -28,6 +28,7 @@ from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.timestamps import format_nanoseconds, parse_nanoseconds
 from shoal.common.error_text import printable
+from shoal.model.api.missing_answers import LINES, missing_answer
 from shoal.model.apps.names import service_name, service_prefixes
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.units import parse_long_duration
@@ -120,7 +121,7 @@ async def _show_logs(client: Client, arguments: argparse.Namespace) -> int:
             driver = (await service_spec(client, service)).task_template.log_driver
             if driver is not None and driver.name == "none":
                 raise FailedPrecondition(f"{service.name} keeps no log: its log driver is none")
-    return int(any(f"Lines of {replica.host}" in printer.warned for replica in replicas))
+    return int(any((LINES, replica.host) in printer.warned for replica in replicas))
 
 
 def _with_candidates(target: Target) -> Target:
@@ -197,7 +198,7 @@ class _LogPrinter:
         self._has_color = sys.stdout.isatty() and not os.environ.get("NO_COLOR")
         self._hidden = set() if arguments.all else _replaced_tasks(replicas)
         self._begun: dict[tuple[str, str], LogEntry] = {}
-        self.warned: set[str] = set()
+        self.warned: set[tuple[str, str] | str] = set()
         self.has_printed = False
         self._learn_names(replicas)
 
@@ -262,7 +263,8 @@ class _LogPrinter:
     def _warn(self, warnings: Iterable[str]) -> None:
         """Print one warning for each node, however many pages repeat it."""
         for warning in warnings:
-            subject = warning.partition(" are missing: ")[0]
+            missing = missing_answer(warning)
+            subject = (missing.what, missing.node) if missing else warning
             if subject not in self.warned:
                 self.warned.add(subject)
                 print(f"shoal: {printable(warning)}", file=sys.stderr)

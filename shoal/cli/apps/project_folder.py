@@ -15,7 +15,7 @@ from shoal.common.compose.file_reader import Files
 from shoal.common.masked_text import masking_errors
 from shoal.model.api.app_settings import SettingsList
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import InvalidArgument, causes_of
 from shoal.model.formats.wording import first_names
 
 _NAMED = 10
@@ -65,7 +65,14 @@ class ProjectFolder:
             try:
                 project = load_project(options, self.files)
             except InvalidArgument as error:
-                raise (_with_advice(error) if stored else error) from None
+                is_unreadable = any(isinstance(cause, OSError) for cause in causes_of(error))
+                if not (stored and is_unreadable and ".env_file[" in error.field):
+                    raise
+                # Stored variables do not stand in for a service's missing `env_file`.
+                raise InvalidArgument(
+                    f"{error}. To deploy without it, store its variables with `shoal env import"
+                    " FILE --service SERVICE`, and remove it from env_file"
+                ) from error
         local, used = self.found.variables, project.variables.stored
         if names := sorted(name for name in used if local.get(name, used[name]) != used[name]):
             warning = (
@@ -74,13 +81,3 @@ class ProjectFolder:
             )
             project = replace(project, warnings=(*project.warnings, warning))
         return project
-
-
-def _with_advice(error: InvalidArgument) -> InvalidArgument:
-    """Explain that stored variables do not stand in for a service's missing `env_file`."""
-    if ".env_file[" not in error.field or "cannot read" not in str(error):
-        return error
-    return InvalidArgument(
-        f"{error}. To deploy without it, store its variables with `shoal env import FILE"
-        " --service SERVICE`, and remove it from env_file"
-    )

@@ -134,7 +134,7 @@ async def _print_last_output(client: Client, service: ServiceStatus, task_id: st
     replica = next(meant, None)
     if replica is None or not replica.container_id:
         return
-    async for lines in read_log(client, service, {"tail": str(_LOG_LINES)}, replica.task_id):
+    async for lines in read_log(client, service, {"tail": str(_LOG_LINES)}, replica):
         _quote(line.text.decode(errors="replace") for line in lines)
     container = await client.get(f"/containers/{replica.container_id}/json", dict[str, Any])
     checks = (container["State"].get("Health") or {}).get("Log")

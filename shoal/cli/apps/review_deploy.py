@@ -31,9 +31,9 @@ from shoal.model.api.shoal_routes import APP_REMOVE
 from shoal.model.apps.names import service_key
 from shoal.model.apps.settings import configures_compose, secret_name
 from shoal.model.compose.domain_key import WIRE_DOMAIN_KEY
-from shoal.model.compose.interpolation import HOW_TO_SET
+from shoal.model.compose.interpolation import MissingVariable
 from shoal.model.compose.long_form import RESOURCE_KINDS
-from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
+from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied, causes_of
 from shoal.model.formats.wording import first_names
 from shoal.model.git.review_document import review_document, service_routes
 from shoal.model.git.reviews import REVIEW_HEADER, check_review_name, review_header
@@ -84,13 +84,18 @@ class ReviewDeploy:
         plan, local = self._plan, self._folder.found.variables
         environment = {k: v for k, v in local.items() if configures_compose(k) or k == "HOME"}
         environment[_URL_VARIABLE] = f"https://{plan.app}.{plan.domain}" if plan.domain else ""
-        options = replace(self._folder.options, name=plan.app, environment=environment)
+        options = replace(
+            self._folder.options,
+            name=plan.app,
+            environment=environment,
+            how_to_set=how_to_set(),
+        )
         if not options.files:
             options = replace(options, files=files_of_a_clone(self._folder.found, say))
         try:
             project = ProjectFolder(options, self._files).load_with(self._settings)
         except InvalidArgument as error:
-            raise _with_advice(error) from None
+            raise _with_advice(error) from error
         if missing := sorted(project.unset):
             raise InvalidArgument(
                 "a review app gets no variables of the shell, of production or of an untracked"
@@ -183,12 +188,11 @@ def _print_lifetime(claim: ReviewClaim) -> None:
 
 
 def _with_advice(error: InvalidArgument) -> InvalidArgument:
-    """Replace the loader's advice, which is for production."""
+    """Add the advice for a review app where the loader has given none."""
     text, place = str(error), error.field.split(".")
-    text = text.replace(HOW_TO_SET, how_to_set()).replace("add it to .env", how_to_set())
     if place[0] == "secrets" and place[-1] == "file":
         text += f". For a review app, run `shoal secret set --review {'.'.join(place[1:-1])}`"
-    elif "the required variable" in text and how_to_set() not in text:
+    elif any(isinstance(cause, MissingVariable) and cause.hint for cause in causes_of(error)):
         text += f". For a review app, {how_to_set()}"
     return InvalidArgument(text, field=error.field)
 

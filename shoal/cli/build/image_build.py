@@ -33,7 +33,8 @@ from shoal.cli.compose.project import Project
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.random_values import new_hex_id
 from shoal.model.build_protocol import BUILD_GROUP
-from shoal.model.errors import ClusterError
+from shoal.model.errors import CODE_METADATA, ClusterError, ErrorCode
+from shoal.model.released_errors import released_code
 
 
 class ImageBuild:
@@ -69,16 +70,20 @@ class ImageBuild:
             with socket_directory() as work:
                 return await self._build(work, images, group)
         except grpc.aio.AioRpcError as error:
-            is_lost = (
-                error.code() == grpc.StatusCode.UNAVAILABLE and not error.trailing_metadata()
-            )
-            lost = f"the connection to {self._client.url} was lost"
-            reason = lost if is_lost else error.details() or error.code().name
-            raise BuildFailed(self._service, reason, self._progress.last_lines) from error
+            raise self._failure(error) from error
         except UnicodeEncodeError as error:
             raise BuildFailed(self._service, "a variable is not UTF-8 text") from error
         except (ClusterError, OSError) as error:
             raise BuildFailed(self._service, str(error)) from error
+
+    def _failure(self, error: grpc.aio.AioRpcError) -> BuildFailed:
+        sent = dict(tuple(error.trailing_metadata() or ()))
+        reason = error.details() or error.code().name
+        code = str(sent[CODE_METADATA]) if CODE_METADATA in sent else released_code(reason)
+        if error.code() == grpc.StatusCode.UNAVAILABLE and not sent:
+            reason = f"the connection to {self._client.url} was lost"
+            code = ErrorCode.UNREACHABLE
+        return BuildFailed(self._service, reason, self._progress.last_lines).with_code(code)
 
     async def _build(self, work: Path, images: Mapping[str, str], group: str) -> str:
         caches = await asyncio.to_thread(Caches, self._settings, self._project.directory)

@@ -18,11 +18,10 @@ from shoal.common.engine_http.client_request import JSON_CONTENT, Header, Reques
 from shoal.common.engine_http.error_statuses import error_from_status
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.common.engine_http.unix_client import UnixClient
-from shoal.model.errors import Internal, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import ErrorCode, Internal, InvalidArgument, NotFound, Unavailable
 
 T = TypeVar("T")
 Query = Mapping[str, str] | Sequence[tuple[str, str]]
-_UNKNOWN_ROUTE = "page not found"
 
 
 class UnknownRoute(NotFound):
@@ -132,11 +131,10 @@ async def _check_status(response: Response) -> None:
     """Raise the error in a response, including all of its refusals."""
     if response.is_error:
         body = parse_error(response.status, await response.read())
-        message = "\n".join(body.refusals) or body.message
-        if message == _UNKNOWN_ROUTE:
+        if body.code == ErrorCode.UNKNOWN_ROUTE:
             advice = "this command needs a newer Shoal on the cluster: upgrade it"
-            raise UnknownRoute(f"{advice} ({message})")
-        error = error_from_status(response.status, message)
+            raise UnknownRoute(f"{advice} ({body.message})")
+        error = error_from_status(response.status, body.all_lines, body.code)
         seconds = response.headers.get("retry-after", "")
         if isinstance(error, Unavailable) and seconds.isdecimal():
             error.retry_after = float(seconds)

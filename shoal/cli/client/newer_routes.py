@@ -3,7 +3,7 @@
 from typing import TypeVar
 
 from shoal.cli.client.api import Client
-from shoal.model.errors import NotFound, PermissionDenied
+from shoal.model.errors import ErrorCode, NotFound, PermissionDenied
 
 T = TypeVar("T")
 
@@ -15,6 +15,6 @@ async def get_if_served(client: Client, path: str, kind: type[T]) -> T | None:
     except NotFound:
         return None
     except PermissionDenied as error:
-        if "needs the role admin" in str(error):  # its user API port says so of unknown routes
+        if error.code == ErrorCode.NEEDS_ADMIN:  # its user API port says so of unknown routes
             return None
         raise

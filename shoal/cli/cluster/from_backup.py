@@ -25,12 +25,17 @@ from shoal.common.backup.storage import open_storage
 from shoal.common.clock import SystemClock
 from shoal.model.api.shoal_routes import RECREATE, RECREATION_STATUS
 from shoal.model.api.volume_backups import BackupSource
-from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import (
+    ErrorCode,
+    FailedPrecondition,
+    InvalidArgument,
+    NotFound,
+    Unavailable,
+)
 from shoal.model.recreation import Origin, RecreationStatus
 
 _REPOSITORIES = ("volumes/", "apps/")
 _FLAGS = ("at", "cluster_id", "take_over", "host_dir", "s3_endpoint", "s3_region", "s3_ca")
-_NO_MANAGER = "not a swarm manager"
 """How a host before 0.4 that is in no cluster answers a route that it lacks."""
 
 
@@ -103,7 +108,7 @@ class Backup(Struct, frozen=True, kw_only=True):
         try:
             await client.send("POST", RECREATE.path(), body=body, query={"advertise": address})
         except (UnknownRoute, Unavailable) as error:
-            if isinstance(error, Unavailable) and _NO_MANAGER not in str(error):
+            if isinstance(error, Unavailable) and error.code != ErrorCode.NOT_A_MANAGER:
                 raise
             raise FailedPrecondition(
                 "its Shoal is too old for --from: install this version there,"

@@ -6,6 +6,7 @@ from collections.abc import Container, Iterable, Sequence
 from msgspec import Struct
 
 from shoal.model.errors import FailedPrecondition
+from shoal.model.released_errors import is_version_too_far
 from shoal.model.releases import (
     Release,
     accepts_only_neighbors,
@@ -75,7 +76,7 @@ def check_refusal(present: str, wanted: Release, refusal: str) -> None:
 
     0.2 and 0.3 apply their fixed rule to the other nodes too. `preinst` has the same exception.
     """
-    if not (wanted.oldest and accepts_only_neighbors(present) and "is too far from" in refusal):
+    if not (wanted.oldest and accepts_only_neighbors(present) and is_version_too_far(refusal)):
         raise FailedPrecondition(refusal)
     check_step(Release(present), wanted)
 

@@ -12,6 +12,7 @@ from shoal.cli.compose.project import ProjectOptions
 from shoal.common.compose.dotenv import dotenv_templates
 from shoal.common.compose.file_paths import is_remote
 from shoal.common.compose.file_reader import STDIN, FileReader, Files
+from shoal.model.apps.warnings import Notice
 from shoal.model.compose import values
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import errors_at
@@ -133,7 +134,7 @@ def _env_files(options: ProjectOptions, directory: Path, reader: FileReader) -> 
     return [] if is_disabled else reader.default_env_files(directory)
 
 
-def _search(start: Path, warnings: list[str]) -> list[Path]:
+def _search(start: Path, warnings: list[Notice]) -> list[Path]:
     """Find the compose file and its override in a directory or its parents.
 
     A git source names its directory, and must not get another project of the repository.
@@ -141,15 +142,15 @@ def _search(start: Path, warnings: list[str]) -> list[Path]:
     for directory in (start,) if is_confined() else (start, *start.parents):
         if found := _first_of(directory, _FILES, warnings):
             if directory != start:
-                warnings.append(f"{start} has no compose file: using {found[0]}")
+                warnings.append(Notice(f"{start} has no compose file: using {found[0]}"))
             return found + _first_of(directory, _OVERRIDES, warnings)
     return []
 
 
-def _first_of(directory: Path, names: Sequence[str], warnings: list[str]) -> list[Path]:
+def _first_of(directory: Path, names: Sequence[str], warnings: list[Notice]) -> list[Path]:
     found = [name for name in names if os.path.lexists(directory / name)]
     if len(found) > 1:
-        warnings.append(f"found {' and '.join(found)}: using {found[0]}")
+        warnings.append(Notice(f"found {' and '.join(found)}: using {found[0]}"))
     return [directory / name for name in found[:1]]
 
 

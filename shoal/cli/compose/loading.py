@@ -18,6 +18,7 @@ from shoal.common.compose.file_reader import FileReader, Files
 from shoal.common.compose.profiles import active_services
 from shoal.common.compose.stored_secrets import with_stored_secrets
 from shoal.model.apps.settings import ProjectVariables
+from shoal.model.apps.warnings import Notice
 from shoal.model.compose.long_form import RESOURCE_KINDS
 from shoal.model.errors import InvalidArgument
 
@@ -30,6 +31,7 @@ def load_project(options: ProjectOptions, files: Files | None = None) -> Project
         NotFound: there is nothing to deploy, or no service of a given name.
     """
     reader = FileReader(options.directory, files or LocalFiles(options.stdin))
+    reader.interpolator.how_to_set = options.how_to_set
     try:
         found = discover(options, reader)
         if not found.files:
@@ -76,7 +78,7 @@ def _resolve(
     }
     document = merged | {"name": found.name, "services": active}
     if document.pop("version", None) is not None:
-        reader.warnings.append("version: has no effect, and can be removed")
+        reader.warnings.append(Notice("has no effect, and can be removed", "version"))
     for kind in RESOURCE_KINDS:
         document[kind] = used_resources(document, kind)
         if not document[kind]:
@@ -87,7 +89,7 @@ def _resolve(
         for service in services.values()
         for secret in service.get("build", {}).get("secrets", ())
     }
-    reader.warnings += symlink_warnings(document, found.directory)
+    reader.warnings += map(Notice, symlink_warnings(document, found.directory))
     unset = [
         f"the variable {name} is not set: using an empty string"
         for name in sorted(reader.interpolator.unset)
@@ -96,8 +98,8 @@ def _resolve(
         name=found.name,
         directory=found.directory,
         document=document,
-        files=files_for_manager(document, found.directory),
-        warnings=tuple(dict.fromkeys((*reader.warnings, *unset))),
+        files=files_for_manager(document, found.directory, options.how_to_set),
+        warnings=tuple(dict.fromkeys((*map(str, reader.warnings), *unset))),
         environment=found.variables,
         secret_files=tuple(
             s["file"] for s in merged.get("secrets", {}).values() if "file" in s

@@ -20,6 +20,7 @@ class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
             active.
         stored, stored_secrets: the app's variables and the names of its secrets in the cluster.
         untrusted: the stored variables that no admin has set.
+        how_to_set: replaces the usual advice on a variable that has no value.
     """
 
     directory: Path
@@ -34,6 +35,7 @@ class ProjectOptions(msgspec.Struct, frozen=True, kw_only=True):
     stored: Mapping[str, str] = {}
     stored_secrets: frozenset[str] = frozenset()
     untrusted: frozenset[str] = frozenset()
+    how_to_set: str = ""
 
 
 class Project(msgspec.Struct, frozen=True, kw_only=True):

@@ -15,10 +15,13 @@ from shoal.model.validate.secrets_and_configs import CONFIG_BYTES
 _SECCOMP_FILE = re.compile(r"seccomp[=:](?!unconfined$|builtin$|\{)(.+)")
 
 
-def files_for_manager(document: Mapping[str, Any], directory: Path) -> dict[str, bytes]:
+def files_for_manager(
+    document: Mapping[str, Any], directory: Path, how_to_set: str = ""
+) -> dict[str, bytes]:
     """Read the files of secrets, configs, seccomp profiles and binds that become configs."""
     found = {}
-    for place, path in (*_secrets_and_configs(document), *_service_files(document, directory)):
+    named = _secrets_and_configs(document, how_to_set or "add it to .env")
+    for place, path in (*named, *_service_files(document, directory)):
         if path not in found:
             with errors_at(*place):
                 found[path] = read_file(directory / path, path)
@@ -50,7 +53,9 @@ def symlink_warnings(document: Mapping[str, Any], directory: Path) -> Iterator[s
             )
 
 
-def _secrets_and_configs(document: Mapping[str, Any]) -> Iterator[tuple[KeyPath, str]]:
+def _secrets_and_configs(
+    document: Mapping[str, Any], advice: str
+) -> Iterator[tuple[KeyPath, str]]:
     for kind in ("secrets", "configs"):
         for name, definition in document.get(kind, {}).items():
             if sum(key in definition for key in ("file", "environment", "content")) > 1:
@@ -58,7 +63,7 @@ def _secrets_and_configs(document: Mapping[str, Any]) -> Iterator[tuple[KeyPath,
             if "environment" in definition:
                 raise WrongValue(
                     (kind, name, "environment"),
-                    f"the variable {definition['environment']} is not set: add it to .env",
+                    f"the variable {definition['environment']} is not set: {advice}",
                 )
             if "file" in definition and not definition.get("external"):
                 yield (kind, name, "file"), definition["file"]

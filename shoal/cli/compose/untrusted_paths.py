@@ -33,7 +33,7 @@ class PathGuard(Interpolator):
         earlier: Interpolator,
     ) -> None:
         """`templates` are the entries of `.env`, which `earlier` has interpolated."""
-        super().__init__()
+        super().__init__(how_to_set=earlier.how_to_set)
         self.unset = earlier.unset
         self._stored = stored
         self.untrusted = set(untrusted)

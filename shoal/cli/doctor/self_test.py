@@ -12,6 +12,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.doctor.agent_api import ask_agent
 from shoal.cli.doctor.finding import CheckedHost, Finding, ok, problem, warning
 from shoal.common.engine_http import blocking_client
+from shoal.common.engine_http.response_parser import ErrorBody
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.self_test import SelfTestStep
@@ -26,10 +27,6 @@ _SECONDS = 600  # the agent limits each step
 
 class _Platform(SwarmJSON, frozen=True):
     name: str
-
-
-class _Error(msgspec.Struct):
-    message: str
 
 
 class _Version(SwarmJSON, frozen=True):
@@ -60,7 +57,7 @@ def _why_no_answer(path: str) -> Finding:
             return warning(says, "run `systemctl start shoal`, then `shoal doctor` as root")
         with suppress(OSError, msgspec.DecodeError):
             body = blocking_client.get(connection, docker_routes.VERSION.path()).body
-            says += f": {printable(msgspec.json.decode(body, type=_Error).message)}"
+            says += f": {printable(msgspec.json.decode(body, type=ErrorBody).message)}"
     return problem(says, "see the host's log: `journalctl -u shoal`")
 
 

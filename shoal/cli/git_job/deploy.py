@@ -2,7 +2,6 @@
 
 import argparse
 import asyncio
-import re
 from collections.abc import Callable, Iterable
 from contextlib import chdir
 from functools import partial
@@ -27,12 +26,17 @@ from shoal.cli.git_job.inputs import inputs_digest
 from shoal.common.error_text import printable
 from shoal.model.access.token_format import parse_token
 from shoal.model.apps.risks import RiskyChange
+from shoal.model.compose.interpolation import MissingVariable
 from shoal.model.errors import (
+    TEMPORARY_CODES,
     ClusterError,
+    ErrorCode,
     FailedPrecondition,
     NotFound,
     Unauthenticated,
     Unavailable,
+    causes_of,
+    code_of,
 )
 from shoal.model.git import limits
 from shoal.model.git.jobs import (
@@ -46,17 +50,8 @@ from shoal.model.git.jobs import (
     Untouched,
 )
 
-_TRY_AGAIN = re.compile(r"did not report .*try again$")
-"""A node has just failed, as the last leader may have, and is not marked as down yet."""
 _PAUSES = (4, 8)
-_NOT_REACHED = re.compile(
-    rf"{_TRY_AGAIN.pattern}"
-    r"|registry \S+ (cannot be reached|limits requests)|: no response within \d+ s"
-    r"|the connection to the cluster was lost"
-    r"|error fetching: .*(Failed to connect|Could not resolve host|Connection timed out)"
-)
-"""Builds and plans report these failures only as text."""
-_NOT_IN_GIT = re.compile(r"required variable \S+ has no value|cannot read .*: No such file")
+"""For a node that has just failed, as the last leader may have, but still counts as ready."""
 _STORE_VALUES = (
     "A deploy from git has only the repository's files: store other values with"
     " `shoal env set --app {app}` or `shoal secret set --app {app}`. For an `env_file`, run"
@@ -77,13 +72,14 @@ async def fetch_and_deploy(
         check_readable(directory, work.path, ignores=lambda _: True)
         checkout.read.clear()
         inputs = partial(inputs_digest, checkout, await file_objects(checkout))
-        for seconds in _PAUSES:
-            result = await _Job(work, inputs, send).run(directory)
-            if not (isinstance(result, Failed) and _TRY_AGAIN.search(result.message)):
-                return result
+        pauses = list(_PAUSES)
+        while isinstance(result := await _Job(work, inputs, send).run(directory), ClusterError):
+            if not pauses or code_of(result) != ErrorCode.NODE_SILENT:
+                return _failure(result)
+            seconds = pauses.pop(0)
             say(f"Trying again in {seconds} s")
             await asyncio.sleep(seconds)
-        return await _Job(work, inputs, send).run(directory)
+        return result
 
 
 class _SameInputs(ClusterError):
@@ -111,11 +107,11 @@ class _Rollout(RolloutClient):
                 display.note(risk.warning)
             raise _RisksFound("risky changes wait for an admin's confirmation")
 
-    def result(self) -> GitResult:
+    def result(self) -> GitResult | ClusterError:
         if isinstance(self.outcome, _RisksFound):
             return Unconfirmed(tuple(self.risks.values()))
         if isinstance(self.outcome, ClusterError):
-            return _failure(self.outcome)
+            return self.outcome
         if self.outcome.succeeded:
             return Deployed(changed=self.outcome.changed, summary=self.outcome.summary)
         reasons = (f"{failure.service}: {failure.message}" for failure in self.outcome.failures)
@@ -153,7 +149,7 @@ class _Job(deploy.Caller):
         self._rollout = _Rollout(client, project.name, self._work)
         return self._rollout
 
-    async def run(self, directory: Path) -> GitResult:
+    async def run(self, directory: Path) -> GitResult | ClusterError:
         try:
             async with asyncio.timeout(limits.DEPLOY_SECONDS):
                 await self._deploy(directory)
@@ -164,10 +160,10 @@ class _Job(deploy.Caller):
             is_unloadable = self._rollout is None and not failed.is_temporary
             if is_unloadable and self._is_untouched(str(error)):
                 return Untouched()
-            if is_unloadable and not self._work.review and _NOT_IN_GIT.search(failed.message):
+            if is_unloadable and not self._work.review and _lacks_values(error):
                 advice = _STORE_VALUES.format(app=self._work.app)
                 return replace(failed, message=f"{failed.message}. {advice}")
-            return failed
+            return error
         except TimeoutError:
             return Failed(
                 message=f"the deploy has reached its limit of {limits.DEPLOY_SECONDS // 60}"
@@ -199,6 +195,12 @@ class _Job(deploy.Caller):
         return inputs == self._work.known_inputs
 
 
+def _lacks_values(error: ClusterError) -> bool:
+    """Whether the project needs a variable or a file that is not in the repository."""
+    lacking = (MissingVariable, FileNotFoundError)
+    return any(isinstance(cause, lacking) for cause in causes_of(error))
+
+
 def _failure(error: ClusterError) -> Failed:
     is_lost = any(
         isinstance(one, Unavailable | Unauthenticated) for one in (error, error.__cause__)
@@ -206,7 +208,7 @@ def _failure(error: ClusterError) -> Failed:
     message = str(error).replace(
         "'docker login'", "a login, which git deploys get from credential_helpers in host.toml"
     )
-    return Failed(message=message, is_temporary=is_lost or bool(_NOT_REACHED.search(message)))
+    return Failed(message=message, is_temporary=is_lost or code_of(error) in TEMPORARY_CODES)
 
 
 def _arguments(work: DeployCommit) -> argparse.Namespace:

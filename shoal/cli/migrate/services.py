@@ -12,7 +12,7 @@ from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, longest_stop_time, mode_of
-from shoal.model.errors import ClusterError, NotFound, Unavailable
+from shoal.model.errors import NotFound, OutOfSequence, Unavailable
 from shoal.model.spec.secrets_and_configs import PayloadSpec
 
 _LIVE = ("assigned", "accepted", "preparing", "ready", "starting", "running")
@@ -28,9 +28,7 @@ async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]
         query = {"version": str(now["Version"]["Index"])}
         try:
             await swarm.send("POST", f"{path}/update", body=change(now["Spec"]), query=query)
-        except ClusterError as error:
-            if "out of sequence" not in str(error):  # Swarm also updates its services
-                raise
+        except OutOfSequence:  # Swarm also updates its services
             await pace.pause()
         else:
             return

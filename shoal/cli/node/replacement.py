@@ -23,8 +23,7 @@ from shoal.cli.node.removal import forget_node
 from shoal.common.error_text import printable
 from shoal.model import plugins
 from shoal.model.api.shoal_routes import NODE_REMOVE
-from shoal.model.errors import ClusterError, FailedPrecondition
-from shoal.model.validate.spec_errors import out_of_sequence
+from shoal.model.errors import ClusterError, FailedPrecondition, OutOfSequence
 
 _OWN_LABELS = "io.shoal."
 REPLACES = "io.shoal.replaces"
@@ -191,8 +190,8 @@ async def _edit_labels(
         node = await inspect_node(cluster, node_id)
         try:
             await set_labels(cluster, node, edit(node.spec.labels))
-        except ClusterError as error:
-            if is_last or str(error) != str(out_of_sequence()):
+        except OutOfSequence:
+            if is_last:
                 raise
         else:
             return

@@ -25,6 +25,7 @@ from shoal.common.pki.certificates import Peer, Role, cluster_role_name
 from shoal.common.pki.identity import CurrentIdentity, Identity
 from shoal.common.pki.tls import grpc_channel_credentials, grpc_server_credentials, peer_of_call
 from shoal.model.errors import (
+    CODE_METADATA,
     AlreadyExists,
     ClusterError,
     Conflict,
@@ -39,6 +40,7 @@ from shoal.model.errors import (
     Unauthenticated,
     Unavailable,
     Unimplemented,
+    code_of,
     first_of,
 )
 
@@ -124,12 +126,17 @@ _MAX_FIELD_LENGTH = 500
 def to_status(error: ClusterError) -> tuple[grpc.StatusCode, str, grpc.aio.Metadata]:
     """Return status code, message and trailing metadata for an error."""
     kind = _class_with_code(error)
-    details = grpc.aio.Metadata((_ERROR_CLASS, kind.__name__))
+    details = grpc.aio.Metadata((_ERROR_CLASS, kind.__name__), code_metadata(error))
     if isinstance(error, InvalidArgument) and error.field:
         details.add(_FIELD, quote(error.field[:_MAX_FIELD_LENGTH]))
     if isinstance(error, Unavailable) and error.retry_after is not None:
         details.add(_RETRY_AFTER, f"{error.retry_after:g}")
     return CODE_OF_ERROR[kind], shortened(str(error)), details
+
+
+def code_metadata(error: ClusterError) -> tuple[str, str]:
+    """Return the metadata entry for an error's code. Only versions before 0.5 send none."""
+    return CODE_METADATA, quote(code_of(error))
 
 
 def _class_with_code(error: ClusterError) -> type[ClusterError]:
@@ -142,11 +149,14 @@ def from_status(failure: grpc.aio.AioRpcError) -> ClusterError:
     details = {key: str(value) for key, value in failure.trailing_metadata() or ()}
     kind = _ERROR_CLASSES.get(details.get(_ERROR_CLASS, ""), ERROR_OF_CODE[failure.code()])
     message = failure.details() or f"the call failed with {failure.code().name}"
-    if kind is InvalidArgument:
-        return InvalidArgument(message, field=unquote(details.get(_FIELD, "")))
-    if issubclass(kind, Unavailable):
-        return kind(message, retry_after=_seconds(details.get(_RETRY_AFTER)))
-    return kind(message)
+    error = kind(message)
+    if isinstance(error, InvalidArgument):
+        error.field = unquote(details.get(_FIELD, ""))
+    if isinstance(error, Unavailable):
+        error.retry_after = _seconds(details.get(_RETRY_AFTER))
+    if (code := unquote(details.get(CODE_METADATA, error.code))) != error.code:
+        error.code = code
+    return error
 
 
 def _seconds(text: str | None) -> float | None:

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from shoal.common.compose.file_paths import Directories
 from shoal.common.compose.file_reader import FileReader
 from shoal.common.compose.merging import merge_documents
+from shoal.model.apps.warnings import Notice
 from shoal.model.compose.domain_key import wire_path
 from shoal.model.compose.key_paths import (
     KeyPath,
@@ -77,7 +78,7 @@ class Assembler:
     def _long_form(self, document: YamlDocument, base: Path, scope: _Scope) -> YamlDocument:
         def warn(path: KeyPath, text: str) -> None:
             self._reader.warnings.append(
-                f"{document.position(path)}: {format_path(path)}: {text}"
+                Notice(f"{format_path(path)}: {text}", document.position(path))
             )
 
         home = scope.variables.get("HOME", "")

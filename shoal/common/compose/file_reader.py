@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Protocol
 
 from shoal.common.compose.dotenv import parse_dotenv, parse_raw
+from shoal.model.apps.warnings import Notice
 from shoal.model.compose.interpolation import Interpolator
 from shoal.model.compose.key_paths import WrongValue
 from shoal.model.compose.yaml_documents import YamlDocument, parse_documents
@@ -29,7 +30,7 @@ class FileReader:
     def __init__(self, directory: Path, files: Files) -> None:
         self.files = files
         self.interpolator = Interpolator()
-        self.warnings: list[str] = []
+        self.warnings: list[Notice] = []
         self._directory = directory
         self._documents: dict[Path, list[YamlDocument]] = {}
 

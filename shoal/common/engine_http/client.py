@@ -13,11 +13,10 @@ from typing import Any
 import msgspec
 
 from shoal.common.engine_http.client_request import Header, Request, encode_head
-from shoal.common.engine_http.error_statuses import error_from_status
+from shoal.common.engine_http.error_statuses import error_from_response
 from shoal.common.engine_http.response_parser import (
     BodyDecoder,
     ResponseHead,
-    parse_error,
     parse_head,
 )
 from shoal.model.errors import ClusterError, Unavailable
@@ -192,8 +191,7 @@ class Response:
 
     async def error(self) -> ClusterError:
         """Read the body of an error response, and return the error."""
-        body = parse_error(self.status, await self.read(_MAX_LINE_BYTES))
-        return error_from_status(self.status, body.message)
+        return error_from_response(self.status, await self.read(_MAX_LINE_BYTES))
 
     async def raise_for_status(self) -> None:
         """Raise the server's error, if this is an error response."""

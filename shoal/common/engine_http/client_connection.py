@@ -8,8 +8,9 @@ from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 from typing_extensions import override
 
-from shoal.common.engine_http.error_responses import error_response
+from shoal.common.engine_http.error_responses import response_to
 from shoal.common.linux.process_memory import limit_read_size
+from shoal.model.errors import InvalidArgument
 
 _IDLE_SECONDS = 300.0  # between requests, and for the first one's headers; Docker's value
 _LINGER_SECONDS = 0.5  # lets the client read the error response, as Go's server does
@@ -79,7 +80,8 @@ class ClientConnection(RequestHandler):
         if request.writer.output_size > 0:
             raise ConnectionError("the response has started, so no error can be sent")
         first = (message or "").strip().partition("\n")[0].strip().rstrip(":")
-        response = error_response(status, f"malformed HTTP request: {first}")
+        response = response_to(InvalidArgument(f"malformed HTTP request: {first}"))
+        response.set_status(status)
         response.force_close()
         self._rejected = True
         self.close()  # further input is read and discarded

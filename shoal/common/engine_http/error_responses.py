@@ -1,14 +1,21 @@
 """Builds Docker's error responses; `server` uses them for every failed request."""
 
 import errno
-from collections.abc import Sequence
 
 import msgspec
 from aiohttp import web
 
-from shoal.common.engine_http.error_statuses import status_of
+from shoal.common.engine_http.error_statuses import class_of, status_of
 from shoal.common.error_text import printable
-from shoal.model.errors import ClusterError, InvalidArgument, ResourceExhausted, Unavailable
+from shoal.model.errors import (
+    ClusterError,
+    ErrorCode,
+    InvalidArgument,
+    NotFound,
+    ResourceExhausted,
+    Unavailable,
+    code_of,
+)
 
 _NO_WRITES = (errno.ENOSPC, errno.EDQUOT, errno.EROFS)
 
@@ -23,14 +30,8 @@ def disk_full_error(error: Exception) -> ClusterError | None:
     return ResourceExhausted(f"{where}no space left on device: free disk space on this host")
 
 
-def error_response(status: int, message: str, refusals: Sequence[str] = ()) -> web.Response:
-    """Return a response with Docker's error body, whose message is one short line."""
-    listed = {"refusals": [printable(refusal) for refusal in refusals]} if refusals else {}
-    return web.Response(
-        status=status,
-        body=msgspec.json.encode({"message": printable(message), **listed}) + b"\n",
-        content_type="application/json",
-    )
+def unknown_route() -> NotFound:
+    return NotFound("page not found").with_code(ErrorCode.UNKNOWN_ROUTE)
 
 
 def text_response_to(error: ClusterError) -> web.Response:
@@ -43,9 +44,16 @@ def text_response_to(error: ClusterError) -> web.Response:
 
 
 def response_to(error: ClusterError) -> web.Response:
-    """Return the response to a request that failed with this error."""
-    refusals = error.refusals if isinstance(error, InvalidArgument) else ()
-    response = error_response(status_of(error), str(error), refusals)
+    """Return a response with Docker's error body, whose message is one short line."""
+    body: dict[str, object] = {"message": printable(str(error))}
+    if isinstance(error, InvalidArgument) and error.refusals:
+        body["refusals"] = [printable(refusal) for refusal in error.refusals]
+    body["Code"] = code_of(error) or class_of(error).__name__
+    response = web.Response(
+        status=status_of(error),
+        body=msgspec.json.encode(body) + b"\n",
+        content_type="application/json",
+    )
     if isinstance(error, Unavailable) and error.retry_after is not None:
         response.headers["Retry-After"] = str(max(1, round(error.retry_after)))
     return response

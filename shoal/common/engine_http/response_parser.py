@@ -7,6 +7,7 @@ from functools import lru_cache
 import msgspec
 
 from shoal.common.error_text import printable
+from shoal.model.released_errors import released_code
 
 _STATUS_LINE = re.compile(r"HTTP/1\.[01] (\d{3})(?: .*)?")
 _CHUNK_SIZE = re.compile(rb"([0-9a-fA-F]{1,16})[ \t]*(?:;.*)?")
@@ -117,16 +118,23 @@ class BodyDecoder:
 
 
 class ErrorBody(msgspec.Struct, frozen=True):
-    """Docker's error body. Shoal adds `refusals` if a request has several problems."""
+    """Docker's error body. Shoal adds a code, and `refusals` if there are several problems."""
 
     message: str
     refusals: tuple[str, ...] = ()
+    code: str = msgspec.field(default="", name="Code")
+
+    @property
+    def all_lines(self) -> str:
+        """The message with every refusal in full."""
+        return "\n".join(self.refusals) or self.message
 
 
 def parse_error(status: int, content: bytes) -> ErrorBody:
     """Decode the body of an error response, which is JSON or plain text."""
     try:
-        return msgspec.json.decode(content, type=ErrorBody)
+        body = msgspec.json.decode(content, type=ErrorBody)
     except (msgspec.MsgspecError, UnicodeError):
         text = printable(content.decode(errors="replace"))
-        return ErrorBody(text or f"HTTP status {status}")
+        body = ErrorBody(text or f"HTTP status {status}")
+    return msgspec.structs.replace(body, code=body.code or released_code(body.all_lines))

@@ -25,13 +25,13 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.common.engine_http.client_connection import ClientConnections
 from shoal.common.engine_http.error_responses import (
     disk_full_error,
-    error_response,
     response_to,
     text_response_to,
+    unknown_route,
 )
 from shoal.common.engine_http.router import BoundRoute, Router
 from shoal.model.audit import SHOAL, Caller
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, Internal, Unavailable
 
 Guard = Callable[[Call], None]
 """Raises `PermissionDenied` if this listener must not serve the request."""
@@ -157,7 +157,7 @@ class EngineServer:
             version, path = versions.split_path(request.rel_url.raw_path)
             found = self._router.find(request.method, path)
             if found is None:
-                return error_response(404, "page not found")
+                raise unknown_route()
         except ClusterError as error:
             return response_to(error)
         route, parts = found
@@ -178,7 +178,7 @@ class EngineServer:
         except TimeoutError:
             _log.warning("request timed out", path=request.path, exc_info=True)
             message = f"{request.method} {path} timed out; the host may be overloaded"
-            return _error_unless_started(call, error_response(503, message))
+            return _error_unless_started(call, response_to(Unavailable(message)))
         except Exception as error:  # noqa: BLE001 it is logged
             full = disk_full_error(error)
             if full is not None:
@@ -186,7 +186,7 @@ class EngineServer:
                 return _error_unless_started(call, response_to(full))
             _log.exception("request failed", method=request.method, path=request.path)
             message = "internal error; the daemon's log has the details"
-            return _error_unless_started(call, error_response(500, message))
+            return _error_unless_started(call, response_to(Internal(message)))
 
     async def _run(self, route: BoundRoute, call: Call) -> web.StreamResponse:
         if self._is_closed:  # a TLS handshake can end after its listener has closed

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from shoal.common.aio.child_processes import child_process
 from shoal.common.masked_text import mask_passwords
-from shoal.model.errors import InvalidArgument
+from shoal.model.errors import ErrorCode, InvalidArgument
 
 NOBODY = 65534
 """The user and group that git runs as."""
@@ -20,6 +20,7 @@ _ENVIRONMENT = {
     "HOME": "/nonexistent",
     "LC_ALL": "C.UTF-8",
 }
+_NOT_CONNECTED = ("Failed to connect", "Could not resolve host", "Connection timed out")
 
 
 class GitFailed(InvalidArgument):
@@ -28,6 +29,8 @@ class GitFailed(InvalidArgument):
     def __init__(self, reason: str) -> None:
         super().__init__(f"error fetching: {reason}")
         self.reason = reason
+        if any(sign in reason for sign in _NOT_CONNECTED):
+            self.code = ErrorCode.UNREACHABLE
 
 
 async def run_git(

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from shoal.model.container import HostConfig, LogConfig, Mount
-from shoal.model.errors import PermissionDenied
+from shoal.model.errors import ErrorCode, PermissionDenied
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.lifecycle_hooks import POST_START, PRE_STOP, parse_hooks
@@ -50,7 +50,8 @@ _LOG_FILE_OPTIONS = ("syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key")
 def refuse(subject: str, privileges: Iterable[str]) -> None:
     """Raise `PermissionDenied` if there are privileges; `subject` is like `service web has`."""
     if found := ", ".join(dict.fromkeys(privileges)):
-        raise PermissionDenied(f"{subject} {found}{THAT_NEEDS}the role admin, not deployer")
+        refusal = PermissionDenied(f"{subject} {found}{THAT_NEEDS}the role admin, not deployer")
+        raise refusal.with_code(ErrorCode.NEEDS_ADMIN)
 
 
 def refuse_outside(subject: str, crossings: Iterable[str]) -> None:

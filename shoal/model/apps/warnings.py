@@ -1,12 +1,26 @@
-"""Warnings of a deploy: notices that the user should act on. Pure.
+"""Notices about a project, and the wire format of warnings, which the user should act on. Pure.
 
-They travel as notices with a prefix, so that older clients show them too. Current clients print
-them after everything else.
+A manager keeps warnings in fields of their own. They travel as notices with a prefix, so that
+older clients show them too. Current clients print them after everything else.
 """
 
 from collections.abc import Iterable
+from typing import NamedTuple
+
+from typing_extensions import override
 
 _PREFIX = "warning: "
+
+
+class Notice(NamedTuple):
+    """A sentence, with the position in a file or the field that it is about, if any."""
+
+    sentence: str
+    place: str = ""
+
+    @override
+    def __str__(self) -> str:
+        return f"{self.place}: {self.sentence}" if self.place else self.sentence
 
 
 def warning_notices(warnings: Iterable[str]) -> tuple[str, ...]:
@@ -16,13 +30,3 @@ def warning_notices(warnings: Iterable[str]) -> tuple[str, ...]:
 
 def is_warning(notice: str) -> bool:
     return notice.startswith(_PREFIX)
-
-
-def warnings_in(notices: Iterable[str]) -> tuple[str, ...]:
-    """Return the warnings among the notices, without their prefix."""
-    return tuple(dict.fromkeys(n.removeprefix(_PREFIX) for n in notices if is_warning(n)))
-
-
-def warnings_last(notices: Iterable[str]) -> tuple[str, ...]:
-    """Return each different notice once, with the warnings at the end."""
-    return tuple(sorted(dict.fromkeys(notices), key=is_warning))

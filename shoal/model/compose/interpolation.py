@@ -12,18 +12,28 @@ _REFERENCE = re.compile(
 )
 _BRACE_OR_LINE_END = re.compile(r"[{}\n]")
 _MAX_DEPTH, _MAX_CHARACTERS = 32, 16 << 20
-HOW_TO_SET = "set it with `shoal env set`, in the shell or in .env"
+_HOW_TO_SET = "set it with `shoal env set`, in the shell or in .env"
 _INVALID = "invalid interpolation: write ${NAME} or ${NAME:-default}, or $$ for a dollar sign"
+
+
+class MissingVariable(ValueError):
+    """A required variable has no value. `hint` is the project's own text for that, if any."""
+
+    def __init__(self, name: str, hint: str, how_to_set: str) -> None:
+        super().__init__(f"the required variable {name} has no value: {hint or how_to_set}")
+        self.hint = hint
 
 
 class Interpolator:
     """Interpolates a project's strings; `unset` lists variables with no value or default.
 
-    Unless it is `strict`, a required variable may be missing too.
+    Unless it is `strict`, a required variable may be missing too. `how_to_set` replaces the
+    usual advice on one.
     """
 
-    def __init__(self, *, strict: bool = True) -> None:
+    def __init__(self, *, strict: bool = True, how_to_set: str = "") -> None:
         self._is_strict = strict
+        self.how_to_set = how_to_set
         self.unset: set[str] = set()
         self._inserted = 0
 
@@ -76,8 +86,7 @@ class Interpolator:
             return self._value(name, variables)
         word = self.text(word, variables, depth)
         if operator[-1] == "?" and self._is_strict:
-            hint = word or HOW_TO_SET
-            raise ValueError(f"the required variable {name} has no value: {hint}")
+            raise MissingVariable(name, word, self.how_to_set or _HOW_TO_SET)
         return word
 
     def _value(self, name: str, variables: Mapping[str, str]) -> str:

@@ -25,7 +25,7 @@ from shoal.model.validate.macvlan_ipvlan import (
     unknown_option,
 )
 from shoal.model.validate.network import check_ipam, check_mtu, check_name
-from shoal.model.validate.spec_errors import ENGINE_WORDING
+from shoal.model.validate.spec_errors import ENGINE_WORDING, plain_sentence
 
 BRIDGE_OPTION = "com.docker.network.bridge."
 ICC = f"{BRIDGE_OPTION}enable_icc"
@@ -43,7 +43,6 @@ _UNSUPPORTED = {
     f"{BRIDGE_OPTION}trusted_host_interfaces": "publish the ports to make them reachable",
 }
 _PREFIX_OF_INTERFACES = re.compile(r"[A-Za-z][A-Za-z0-9_.-]{0,11}")
-_RPC_PREFIX = "rpc error: code = "
 _INTERFACE_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
 
@@ -56,19 +55,14 @@ def check_local_network(spec: NetworkSpec) -> None:
     try:
         _check(spec)
     except InvalidArgument as error:
-        raise InvalidArgument(_without_rpc_prefix(str(error)), field=error.field) from None
+        raise InvalidArgument(plain_sentence(error), field=error.field) from None
     except Unimplemented as error:
-        raise Unimplemented(_without_rpc_prefix(str(error))) from None
+        raise Unimplemented(plain_sentence(error)) from None
 
 
 def bool_option(options: Mapping[str, str], name: str, *, default: bool) -> bool:
     """Return a boolean option of a network."""
     return options[name] in TRUE if name in options else default
-
-
-def _without_rpc_prefix(sentence: str) -> str:
-    """Strip the `rpc error: ...` prefix, which only the Swarm API's errors have."""
-    return sentence.partition(" desc = ")[2] if sentence.startswith(_RPC_PREFIX) else sentence
 
 
 def _check(spec: NetworkSpec) -> None:

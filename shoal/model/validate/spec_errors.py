@@ -1,4 +1,4 @@
-"""Builds validation errors in Swarm's wording, with the path of the invalid field. Pure."""
+"""Builds validation errors in Swarm's wording, and takes them apart for other APIs. Pure."""
 
 import re
 from collections.abc import Callable
@@ -15,6 +15,8 @@ from shoal.model.errors import (
     Unimplemented,
 )
 
+_FIELD_AND_REST = re.compile(r"(?:([A-Z]\S*): )?(.*)", re.DOTALL)
+
 
 def invalid(path: str, sentence: str) -> InvalidArgument:
     """Return the error for a value that is wrong.
@@ -29,6 +31,12 @@ def invalid(path: str, sentence: str) -> InvalidArgument:
 def plain_sentence(error: ClusterError) -> str:
     """Return an error's text without its `rpc error: ...` prefix."""
     return re.sub(r"^rpc error: code = \w+ desc = ", "", str(error))
+
+
+def without_field(error: ClusterError) -> tuple[str, str]:
+    """Return the path that a `plain_sentence` begins with, if any, and the rest of it."""
+    field, sentence = _FIELD_AND_REST.findall(plain_sentence(error))[0]
+    return field, sentence
 
 
 def unimplemented(path: str, sentence: str) -> Unimplemented:

@@ -5,6 +5,7 @@ Called by `service`. The container spec is checked by `container`.
 
 from collections.abc import Mapping, Sequence
 
+from shoal.model.apps.warnings import Notice
 from shoal.model.constraints import parse
 from shoal.model.errors import InvalidArgument
 from shoal.model.spec.network import is_alias
@@ -173,13 +174,15 @@ def _check_placement(placement: Placement) -> None:
         raise invalid(f"{path}.MaxReplicas", f"must not be negative: {placement.max_replicas}")
 
 
-def task_warnings(spec: TaskSpec) -> tuple[str, ...]:
+def task_warnings(spec: TaskSpec) -> tuple[Notice, ...]:
     """Return warnings for settings that are accepted, as in Docker, but have no effect."""
     preferences = spec.placement.preferences if spec.placement is not None else ()
     return tuple(
-        f"{_TEMPLATE}.Placement.Preferences[{position}].Spread.SpreadDescriptor: "
-        f"{preference.spread.spread_descriptor!r} is neither node.labels.NAME nor "
-        "engine.labels.NAME: nothing is spread by it"
+        Notice(
+            f"{preference.spread.spread_descriptor!r} is neither node.labels.NAME nor "
+            "engine.labels.NAME: nothing is spread by it",
+            f"{_TEMPLATE}.Placement.Preferences[{position}].Spread.SpreadDescriptor",
+        )
         for position, preference in enumerate(preferences)
         if preference.spread is not None and not _is_label(preference.spread.spread_descriptor)
     )

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from manager.apps.plan.placement.path_needs import Nodes, PathNeed
+from manager.apps.specs.mount_summary import Subject
 from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.view import View
-from shoal.model.api.host_paths import OLD_VERSION
 from shoal.model.apps.placement import PathRule, PathUse
 from shoal.model.defaults import is_global
 from shoal.model.formats.wording import first_names
@@ -107,7 +107,7 @@ class PathOutcome:
         if not need.required & allowed:
             return self._cannot_create(allowed)
         silent = need.unknown & self._possible
-        is_old = all(need.states[node].error == OLD_VERSION for node in silent)
+        is_old = all(need.states[node].is_node_too_old for node in silent)
         is_disposable = not is_data_path(need.path) or not is_on(
             need.member.spec.labels, PIN_VOLUMES, default=True
         )
@@ -150,17 +150,16 @@ class PathOutcome:
         why = self._need.states[min(nodes)].error
         return f"{node_names(self._view, nodes)} could not be checked ({why})"
 
-    @property
-    def line(self) -> str:
+    def line(self, who: Subject) -> str:
         need, rule = self._need, self.rule
         if need.is_awaited or (
             is_global(need.member.spec) and need.expected & need.member.allowed
         ):
             return f"{self._subject} {self._expected()}"
         if rule.use is PathUse.PER_NODE:
-            return f"{self._subject} {self._per_node()}"
+            return f"{self._subject} {self._per_node(who)}"
         if need.is_pinned and self._chosen is not None:
-            return f"{self._subject} {self._on_one_node(self._chosen)}"
+            return f"{self._subject} {self._on_one_node(self._chosen, who)}"
         if not self._known:
             silence = self._silence(need.unknown) if need.unknown else "no node has it"
             return f"{self._subject} has to exist on the task's node: {silence}"
@@ -168,14 +167,14 @@ class PathOutcome:
             created, empty = (
                 node_names(self._view, at) for at in (self._created_on, need.present)
             )
-            text = (
-                f"is created on {created}, where the service has to run; it is empty on {empty}"
-            )
+            text = f"is created on {created}, where {who.does('has', 'have')} to run"
+            text += f"; it is empty on {empty}"
         elif not rule.nodes:
             asked = " that could be checked" if need.unknown else ""
-            text = f"exists on every node{asked}, and does not pin the service"
+            text = f"exists on every node{asked}, and does not pin {who.name}"
         else:
-            text = f"exists on {node_names(self._view, rule.nodes)}; the service runs there"
+            there = node_names(self._view, rule.nodes)
+            text = f"exists on {there}; {who.does('runs', 'run')} there"
         if need.on_network:
             text += "; it is on a network file system"
         elif need.host_path.is_writable and is_data_path(need.path) and len(need.using) > 1:
@@ -191,8 +190,8 @@ class PathOutcome:
             return f"{text}, where create_host_path makes it a directory"
         return f"{text} yet; service {min(need.makers.values())} may create it"
 
-    def _per_node(self) -> str:
-        need, text = self._need, "does not pin the service"
+    def _per_node(self, who: Subject) -> str:
+        need, text = self._need, f"does not pin {who.name}"
         if missing := need.creatable & need.member.allowed:
             where = node_names(self._view, missing)
             text = f"is missing on {where}, and is created where a task starts; it {text}"
@@ -200,7 +199,7 @@ class PathOutcome:
             text += ", so each node has its own files"
         return text
 
-    def _on_one_node(self, node: NodeID) -> str:
+    def _on_one_node(self, node: NodeID, who: Subject) -> str:
         need = self._need
         name = need.pin[1] if need.pin is not None else _name(self._view, node)
         state = need.states.get(node)
@@ -208,7 +207,7 @@ class PathOutcome:
             text = f"is assumed to be on {name}, which could not be checked"
         else:
             text = f"exists on {name}" if state.exists else f"is created on {name}"
-        text += "; the service is pinned to that node"
+        text += f"; {who.does('is', 'are')} pinned to that node"
         stored = need.member.rules.get(need.path)
         if stored is not None and stored.use is PathUse.PINNED and node not in stored.nodes:
             text += "".join(f", no longer to {earlier}" for earlier in stored.nodes.values())

@@ -22,7 +22,7 @@ from manager.apps.plan.placement.room import Room
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action
 from manager.apps.render.target import Target
-from manager.apps.specs.mount_summary import PathLine, merged_lines
+from manager.apps.specs.mount_summary import SUBJECTS, PathLine, merged_lines
 from manager.store.keyed_changes import put
 from manager.store.tables import Tables
 from manager.view import View
@@ -97,14 +97,15 @@ def with_placement(
         is_new = need.path not in _paths_before(member) or _is_moved(member, rule)
         differs = rule.nodes or rule.lacking or need.creatable or need.expected
         is_new &= bool(differs or is_data_path(need.path))
-        paths.append(PathLine(short_name(member.spec), need.path, outcome.line, is_new))
+        text, plural = map(outcome.line, SUBJECTS)
+        paths.append(PathLine(short_name(member.spec), need.path, text, plural, is_new))
     if refusals:
         raise InvalidArgument.listing(refusals)
     for member in members:
         known = api_sockets(member.before.spec) if member.before is not None else ()
         for path in dict.fromkeys(api_sockets(member.spec)):
             text = f"{path} becomes Shoal's API socket"
-            paths.append(PathLine(short_name(member.spec), path, text, path not in known))
+            paths.append(PathLine(short_name(member.spec), path, text, text, path not in known))
     news, details = merged_lines(paths)
     notices += news
     changes = _changes(view, app, _all_rules(view, app, members, rules), _groups(nodes), now)

@@ -146,6 +146,7 @@ async def test_node_update_applies_spec_and_rejects_invalid_or_stale_ones(
         path = f"/nodes/{WORKER}/update?version=1"
         status, answer = await client.ask("POST", path, shown["Spec"])
         assert (status, "out of sequence" in answer["message"]) == (500, True)
+        assert answer["Code"] == "OutOfSequence"
 
 
 async def test_leader_write_does_not_invalidate_node_version(tmp_path: Path) -> None:

@@ -1,11 +1,13 @@
 """The volumes of a node that does not respond."""
 
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
+from manager.api.live import node_inventory
 from manager.api.live.node_inventory import remove_volume
-from shoal.model.errors import Unavailable
+from shoal.model.errors import Conflict, Unavailable
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 
@@ -36,3 +38,10 @@ async def test_volumes_of_a_silent_node_are_listed_from_its_last_report(tmp_path
         assert any("volumes of w1 are missing" in notice for notice in found["Notices"])
         with pytest.raises(Unavailable):
             await remove_volume(manager.agents, manager.memory.node(WORKER), "shop_data")
+
+
+async def test_volume_in_use_raises_the_error_that_a_removal_repeats(monkeypatch) -> None:
+    refusal = 409, b'{"message": "remove shop_data: volume is in use"}'
+    monkeypatch.setattr(node_inventory, "ask_node", AsyncMock(return_value=refusal))
+    with pytest.raises(Conflict, match="volume is in use"):
+        await remove_volume(None, None, "shop_data")

@@ -34,6 +34,13 @@ async def test_host_path_of_several_services_gets_one_line(shop: AppCluster) -> 
 
 
 @simulated
+async def test_plural_of_a_line_leaves_its_path_unchanged(shop: AppCluster) -> None:
+    writer = service(bind("/srv/the service", create_host_path=True))
+    await shop.deploy(app(a=writer, b=writer))
+    assert shop.notices.startswith("services a, b: /srv/the service is created on")
+
+
+@simulated
 async def test_system_path_of_every_node_is_named_only_in_a_dry_run(shop: AppCluster) -> None:
     shop.node_files.put("/proc", *ALL)
     document = app(exporter=service(bind("/proc", read_only=True), deploy={"mode": "global"}))
@@ -45,9 +52,9 @@ async def test_system_path_of_every_node_is_named_only_in_a_dry_run(shop: AppClu
 def test_services_that_differ_share_the_line_of_their_path() -> None:
     assert merged_lines(
         [
-            PathLine("b", "/x", "/x does not pin the service", is_new=False),
-            PathLine("a", "/y", "/y stays", is_new=False),
-            PathLine("a", "/x", "/x pins the service", is_new=True),
+            PathLine("b", "/x", "/x does not pin the service", "", is_new=False),
+            PathLine("a", "/y", "/y stays", "", is_new=False),
+            PathLine("a", "/x", "/x pins the service", "", is_new=True),
         ]
     ) == (
         ["service a: /x pins the service. For service b: /x does not pin the service"],

@@ -385,8 +385,9 @@ async def test_unreachable_node_blocks_only_a_new_volume(shop: AppCluster) -> No
     app = BindProject(shop)
     app.silent = {WORKER}
     assert (await app.deploy(project(web=binding("./site:/site:ro")))).succeeded
-    with pytest.raises(InvalidArgument, match="w1 did not report a version"):
+    with pytest.raises(InvalidArgument, match="w1 did not report a version") as refusal:
         await app.plan(DATA)
+    assert refusal.value.code == "NodeSilent"
 
 
 @simulated

@@ -7,21 +7,29 @@ import pytest
 
 from shoal.cli.compose.checkout import Checkout
 from shoal.cli.git_job import deploy
-from shoal.model.errors import ClusterError
+from shoal.model.errors import ClusterError, ErrorCode
 from shoal.model.git.jobs import DeployCommit, Deployed, Remote
 
-SILENT = "cannot build web: node m1 did not report whose image busybox:latest is: try again"
+SILENT = ClusterError("cannot build web: reworded").with_code(ErrorCode.NODE_SILENT)
+UNREACHABLE = ClusterError("cannot build web: reworded").with_code(ErrorCode.UNREACHABLE)
+QUOTING = ClusterError("RUN echo registry a cannot be reached; false: exit code: 1")
 DEPLOYED = Deployed(changed=True, summary="")
 
 
 @pytest.mark.parametrize(
     ("errors", "runs", "is_temporary"),
-    [([SILENT], 2, None), ([SILENT] * 3, 3, True), (["exit code: 1"], 1, False)],
+    [
+        ([SILENT], 2, None),
+        ([SILENT] * 3, 3, True),
+        ([UNREACHABLE], 1, True),
+        ([QUOTING], 1, False),
+    ],
 )
 async def test_only_a_silent_node_makes_the_job_repeat(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, errors, runs, is_temporary
 ) -> None:
-    run = AsyncMock(side_effect=[*(deploy._failure(ClusterError(e)) for e in errors), DEPLOYED])
+    results = iter((*errors, DEPLOYED))
+    run = AsyncMock(side_effect=lambda _: next(results))
     monkeypatch.setattr(deploy._Job, "run", run)
     monkeypatch.setattr(deploy, "_PAUSES", (0, 0))
     monkeypatch.setattr(deploy, "check_out", AsyncMock(return_value=Checkout(tmp_path)))

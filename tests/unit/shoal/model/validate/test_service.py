@@ -177,6 +177,6 @@ def test_spread_over_non_label_gets_a_warning() -> None:
     over = [{"Spread": {"SpreadDescriptor": s}} for s in ("node.labels.a", "rack", "")]
     spec = spec_with(path, over)
     check_service(spec)
-    first, second = task_warnings(spec.task_template)
+    first, second = map(str, task_warnings(spec.task_template))
     assert "Preferences[1].Spread.SpreadDescriptor: 'rack' is neither node.labels" in first
     assert "Preferences[2]" in second

@@ -1,0 +1,27 @@
+"""The notice that a response lacks one node's part. On the wire it is a sentence. Pure."""
+
+import re
+from typing import NamedTuple
+
+from typing_extensions import override
+
+LINES = "Lines"
+_SENTENCE = re.compile(r"(.+?) of (.+?) are missing: (.*)", re.DOTALL)
+
+
+class MissingAnswer(NamedTuple):
+    """`what` begins the sentence, such as `The volumes`; `node` is a name."""
+
+    what: str
+    node: str
+    reason: str
+
+    @override
+    def __str__(self) -> str:
+        return f"{self.what} of {self.node} are missing: {self.reason}"
+
+
+def missing_answer(notice: str) -> MissingAnswer | None:
+    """Read a notice of a manager of any version; None if it says something else."""
+    found = _SENTENCE.fullmatch(notice)
+    return MissingAnswer(*found.groups()) if found else None

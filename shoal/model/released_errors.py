@@ -1,0 +1,31 @@
+"""Gives a code to the errors of Shoal 0.1 to 0.4 and of Docker, which send none. Pure.
+
+The patterns describe released programs, so they stay when a message is reworded.
+"""
+
+import re
+
+from shoal.model.errors import ErrorCode
+
+_PATTERNS = {
+    ErrorCode.UNKNOWN_ROUTE: r"\Apage not found\Z",
+    ErrorCode.OUT_OF_SEQUENCE: r"update out of sequence",
+    ErrorCode.NOT_A_MANAGER: r"not a swarm manager",
+    ErrorCode.NEEDS_ADMIN: r"needs the role admin",
+    ErrorCode.FOLLOW_WITH_RANGE: r"follow cannot be combined",
+    ErrorCode.NODE_SILENT: r"did not report .*try again$",
+    ErrorCode.UNREACHABLE: (
+        r"registry \S+ (cannot be reached|limits requests)|: no response within \d+ s"
+        r"|error fetching: .*(Failed to connect|Could not resolve host|Connection timed out)"
+    ),
+}
+
+
+def released_code(message: str) -> str:
+    """Return the code that this version would send with the error, or "" if it has none."""
+    return next((code for code, text in _PATTERNS.items() if re.search(text, message)), "")
+
+
+def is_version_too_far(refusal: str) -> bool:
+    """Whether `shoal upgrade check` of 0.2 or 0.3 refuses for the distance of versions."""
+    return "is too far from" in refusal

@@ -1,0 +1,115 @@
+"""Error responses have a code, and those of earlier releases get one from their text."""
+
+import json
+import re
+from pathlib import Path
+
+import grpc.aio
+import pytest
+
+from shoal.common.cluster.rpc import from_status, to_status
+from shoal.common.engine_http.error_responses import response_to
+from shoal.common.engine_http.error_statuses import STATUS, error_from_response
+from shoal.common.git.program import GitFailed
+from shoal.model import errors
+from shoal.model.errors import ClusterError, ErrorCode, code_of
+
+RELEASED = [
+    (404, "page not found", "UnknownRoute"),
+    (500, "rpc error: code = Unknown desc = update out of sequence", "OutOfSequence"),
+    (
+        503,
+        (
+            'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join"'
+            " to connect this node to swarm and try again."
+        ),
+        "NotAManager",
+    ),
+    (
+        503,
+        (
+            "This node is not a swarm manager. Worker nodes can't be used to view or modify"
+            " cluster state. Please run this command on a manager node or promote the current"
+            " node to a manager."
+        ),
+        "NotAManager",
+    ),
+    (403, "GET /shoal/v1/mesh needs the role admin, not deployer", "NeedsAdmin"),
+    (403, "service a has a device: that needs the role admin, not deployer", "NeedsAdmin"),
+    (400, "follow cannot be combined with after or before", "FollowWithRange"),
+    (503, "node m1 did not report whose image busybox:latest is: try again", "NodeSilent"),
+    (
+        503,
+        (
+            "node m1 did not report which of its volumes are host mounts, which deployers may"
+            " not use: try again"
+        ),
+        "NodeSilent",
+    ),
+    (400, "on all nodes: w1 did not report a version within 3 s, try again", "NodeSilent"),
+    (400, "service a: image b: registry docker.io cannot be reached: refused", "Unreachable"),
+    (500, "registry docker.io limits requests (retry in 9 s): slow down", "Unreachable"),
+    (400, "service a: image b: no response within 30 s", "Unreachable"),
+    (400, "error fetching: fatal: Could not resolve host: git.test", "Unreachable"),
+    (404, "service page not found", ""),
+    (403, "POST /services/create needs the role deployer, not viewer", ""),
+    (500, "internal error; the daemon's log has the details", ""),
+]
+"""What 0.1 to 0.4 send. These texts never change."""
+
+
+def over_http(error: ClusterError) -> ClusterError:
+    response = response_to(error)
+    return error_from_response(response.status, response.body)
+
+
+def over_grpc(error: ClusterError) -> ClusterError:
+    code, details, metadata = to_status(error)
+    return from_status(grpc.aio.AioRpcError(code, grpc.aio.Metadata(), metadata, details))
+
+
+@pytest.mark.parametrize(("status", "message", "code"), RELEASED)
+def test_error_of_an_earlier_release_gets_its_code(status, message, code) -> None:
+    error = error_from_response(status, json.dumps({"message": message}).encode())
+    assert (str(error), error.code) == (message, code)
+    assert isinstance(error, errors.Conflict) == (code == "OutOfSequence")
+
+
+@pytest.mark.parametrize(("kind", "status"), STATUS.items())
+def test_response_adds_only_a_code_to_dockers_body(kind, status) -> None:
+    response = response_to(kind("no"))
+    body = {"message": "no", "Code": kind.__name__}
+    assert (response.status, json.loads(response.body)) == (status, body)
+
+
+@pytest.mark.parametrize("code", [*ErrorCode, "FailedPrecondition", "OfANewerRelease"])
+def test_code_survives_forwarding(code) -> None:
+    kind = errors.OutOfSequence if code == "OutOfSequence" else errors.FailedPrecondition
+    arrived = over_http(over_grpc(over_http(kind("reworded").with_code(code))))
+    assert (str(arrived), arrived.code) == ("reworded", code)
+    assert response_to(arrived).status == STATUS[kind]
+
+
+def test_message_is_not_read_if_the_response_has_a_code() -> None:
+    """Messages quote names and commands that users choose."""
+    assert over_http(errors.NotFound("page not found")).code == "NotFound"
+
+
+@pytest.mark.parametrize(
+    ("cause", "code"),
+    [
+        (GitFailed("fatal: Could not resolve host: git.test"), "Unreachable"),
+        (GitFailed("fatal: repository not found"), ""),
+        (errors.not_a_manager("a worker"), ""),
+    ],
+)
+def test_reworded_error_keeps_only_a_temporary_code(cause, code) -> None:
+    error = errors.NotFound("no image")
+    error.__cause__ = cause
+    assert code_of(error) == code
+
+
+def test_reference_lists_every_code() -> None:
+    page = (Path(__file__).parents[5] / "docs/reference/api-errors.md").read_text()
+    listed = set(re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE))
+    assert listed == {*ErrorCode, *(kind.__name__ for kind in STATUS)}
