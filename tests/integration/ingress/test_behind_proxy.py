@@ -231,7 +231,7 @@ async def test_requests_of_a_proxy_are_logged_and_counted(traefik: Traefik, a: i
     await load(traefik, behind(Apps(labelled("x_counted", f"a.test:{a}", labels))))
     await get(traefik, "http://a.test/logged", PROXY, "192.0.2.77", **SECURE)
     log = await until((traefik.directory / "log").read_text, lambda log: "/logged" in log, 60)
-    assert "\n192.0.2.77 - " in log
+    assert any(line.startswith("192.0.2.77 - ") for line in log.splitlines())
     metrics = await send(traefik.ports["local"], "http://localhost/metrics", "127.0.0.1")
     counted = requests_by_route({}, {1: parse_requests(await metrics.text())})
     assert counted["x_counted", "web:a.test"] == {200: 1}
