@@ -13,6 +13,7 @@ from yarl import URL
 from shoal.cli.browser import open_in_browser
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import write_rest
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
 from shoal.model.access import api
 from shoal.model.api.shoal_routes import DASHBOARD_DISABLE, DASHBOARD_ENABLE, DASHBOARD_TUNNEL
@@ -77,8 +78,9 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         address=arguments.address,
         for_domain=not (arguments.direct or arguments.address or arguments.no_tunnel),
     )
-    invitation = await client.call(
-        "POST", DASHBOARD_ENABLE.path(), api.Invitation, body=request
+    enable = partial(client.call, "POST", DASHBOARD_ENABLE.path(), api.Invitation, body=request)
+    invitation = await (
+        write_rest(enable, "The domain is changed") if arguments.domain else enable()
     )
     if invitation.domain:
         _show(invitation, invitation.domain, 443, arguments)

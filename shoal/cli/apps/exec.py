@@ -6,6 +6,7 @@ import contextlib
 import shlex
 import sys
 from collections.abc import Sequence
+from functools import partial
 
 from msgspec import Struct
 
@@ -27,12 +28,12 @@ from shoal.cli.apps.terminal import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, first_error, run_with_client
+from shoal.cli.client.follower import Follower
+from shoal.common.aio.polling import Pace
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.app_lifecycle import LifecycleRequest
 from shoal.model.api.shoal_routes import APP_START
 from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
-
-_WAKE_POLL_SECONDS = 0.25
 
 
 class _Created(Struct, frozen=True, rename="pascal"):
@@ -108,10 +109,12 @@ async def _wake(client: Client, app: str, target: Target) -> None:
         async with asyncio.TaskGroup() as group:
             follow = RolloutClient(client, app).follow(APP_START, request, display)
             start = group.create_task(follow, name="start")
-            while not (await asyncio.wait([start], timeout=_WAKE_POLL_SECONDS))[0]:
-                replicas = await list_replicas(client, Target(target.services))
+            follower = Follower("shoal ps", pace=partial(Pace, longest=0.25))
+            while not start.done():
+                replicas = await follower.poll(list_replicas, client, Target(target.services))
                 if any(one.is_wanted and one.state == "running" for one in replicas):
                     start.cancel()
+                    break
     if not start.cancelled() and not (verdict := start.result()).succeeded:
         causes = (failure.message for failure in verdict.failures)
         raise FailedPrecondition(": ".join((verdict.summary, *causes)))
@@ -124,7 +127,10 @@ async def _find_container(client: Client, name: str) -> str:
         raise InvalidArgument(f"specify which service: {choices}")
     if target.services and target.services[0].state == "asleep":
         await _wake(client, name.partition("/")[0], target)
-    live = [replica for replica in await list_replicas(client, target) if replica.is_live]
+        replicas = await Follower().ask(list_replicas, client, target)
+    else:
+        replicas = await list_replicas(client, target)
+    live = [replica for replica in replicas if replica.is_live]
     if not live:
         raise FailedPrecondition(
             f"no task of {name} is running: see shoal ps --all {shlex.quote(name)}"

@@ -1,10 +1,8 @@
 """Implements the cluster interface of `shoal.common.deploy_checks` over the API."""
 
-from typing_extensions import override
-
 from shoal.cli.apps.targets import app_status, service_spec
 from shoal.cli.client.api import Client
-from shoal.cli.client.waiting import read_progress
+from shoal.cli.client.follower import Follower
 from shoal.model.api.apps import AppStatus, ServiceStatus
 from shoal.model.api.probes import Probe
 from shoal.model.api.shoal_routes import (
@@ -20,10 +18,11 @@ from shoal.model.spec.service import ServiceSpec
 
 
 class RemoteCluster:
-    """Sends one request for each call."""
+    """Sends one request for each call. Reads of the ingress wait through outages."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
+        self.follower = Follower("shoal ingress status")
 
     async def app_status(self, app: str) -> AppStatus:
         return await app_status(self._client, app)
@@ -38,22 +37,11 @@ class RemoteCluster:
         return await self._client.call("POST", SERVICE_PROBE.path(id=service.id), list[Probe])
 
     async def ingress(self) -> IngressStatus:
-        return await self._client.get(INGRESS_STATUS.path(), IngressStatus)
+        return await self.follower.ask(self._client.get, INGRESS_STATUS.path(), IngressStatus)
 
     async def turn_on_ingress(self, spec: IngressSpec) -> IngressStatus:
         return await self._client.call("POST", INGRESS_ENABLE.path(), IngressStatus, body=spec)
 
     async def certificates(self) -> list[CertificateStatus]:
-        return await self._client.get(CERTIFICATE_LIST.path(), list[CertificateStatus])
-
-
-class PatientCluster(RemoteCluster):
-    """Waits through outages, for a command that has stored a change of the ingress."""
-
-    @override
-    async def ingress(self) -> IngressStatus:
-        return await read_progress(super().ingress, "shoal ingress status")
-
-    @override
-    async def certificates(self) -> list[CertificateStatus]:
-        return await read_progress(super().certificates, "shoal ingress status")
+        path = CERTIFICATE_LIST.path()
+        return await self.follower.ask(self._client.get, path, list[CertificateStatus])

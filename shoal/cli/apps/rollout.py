@@ -4,8 +4,8 @@ import argparse
 import asyncio
 import math
 import os
-from collections.abc import Awaitable, Callable, Collection, Iterable
-from contextlib import aclosing
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import aclosing, contextmanager
 from functools import partial
 
 import msgspec
@@ -14,11 +14,9 @@ from msgspec.structs import replace
 from shoal.cli.apps.display import Display
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import first_error
+from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.deploy_checks.verification import needs_check, verify
 from shoal.model.api.apps import (
     DeployEvent,
@@ -30,14 +28,13 @@ from shoal.model.api.apps import (
 from shoal.model.api.route import Route
 from shoal.model.api.shoal_routes import (
     APP_DEPLOY,
+    APP_RESTART,
     APP_ROLLBACK,
 )
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import is_warning
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.formats.units import parse_duration
-
-_RECONNECT_SECONDS = 60
 
 
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
@@ -90,7 +87,7 @@ class RolloutClient:
         self.request_id = ""
         self.confirmed: tuple[str, ...] | None = None if yes or not has_terminal() else ()
         self._seen: set[Progress] = set()
-        self._give_up_at = math.inf
+        self._follower = Follower()
         self._is_asking = False
 
     async def run(
@@ -123,13 +120,18 @@ class RolloutClient:
             return verdict
         cluster = RemoteCluster(self.client)
         step = partial(verify, cluster, verdict, display, timeout, names, email)
-        return await self._retrying(step, display)
+        with self._following(display) as follower:
+            return await follower.repeat(step)
 
     async def follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         """Send a request that answers with `DeployEvent`s, and return its verdict."""
         if "request_id" in request.__struct_fields__:  # a retry then only follows the rollout
             request = replace(request, request_id=self.request_id or os.urandom(12).hex())
-        return await self._retrying(partial(self._follow, route, request, display), display)
+        step = partial(self._follow, route, request, display)
+        with self._following(display) as follower:
+            if route is APP_RESTART:  # a repetition would replace the tasks once more
+                return await follower.write(step, "If some tasks were not replaced")
+            return await follower.repeat(step)
 
     async def confirm_risks(self, risks: Iterable[RiskyChange], display: Display) -> None:
         """Ask the user to confirm new risky changes, if prompting is enabled."""
@@ -140,29 +142,20 @@ class RolloutClient:
                 await confirm([risk.warning for risk in new])
             self.confirmed += tuple(risk.message for risk in new)
 
-    async def _retrying(
-        self, step: Callable[[], Awaitable[Verdict]], display: Display
-    ) -> Verdict:
-        """Retry a step while the manager restarts or the cluster elects a leader."""
-        self._give_up_at, last_reason, pace = math.inf, "", Pace()
-        while True:
-            try:
-                with first_error():
-                    return await step()
-            except Unavailable as error:
-                self.has_begun = True
-                if self._give_up_at == math.inf:  # a new outage
-                    pace = Pace()
-                self._give_up_at = min(self._give_up_at, monotonic() + _RECONNECT_SECONDS)
-                if monotonic() > self._give_up_at:
-                    raise
-                if str(error) != last_reason:
-                    display.note(f"Retrying: {error}")
-                last_reason = str(error)
-            except asyncio.CancelledError:
-                self.has_begun = self.has_begun or not self._is_asking
-                raise
-            await pace.pause()
+    @contextmanager
+    def _following(self, display: Display) -> Iterator[Follower]:
+        """Yield a follower. After an outage or Ctrl-C, changes may have been made."""
+
+        def announce(reason: str) -> None:
+            self.has_begun = True
+            display.note(f"Retrying: {reason}")
+
+        self._follower = Follower(announce=announce)
+        try:
+            yield self._follower
+        except (Unavailable, asyncio.CancelledError):
+            self.has_begun = self.has_begun or not self._is_asking
+            raise
 
     async def _follow(self, route: Route, request: msgspec.Struct, display: Display) -> Verdict:
         while True:
@@ -200,7 +193,7 @@ class RolloutClient:
         raise Unavailable(f"the manager at {self.client.url} has stopped responding")
 
     def _note_progress(self, progress: Progress) -> None:
-        """Reset the retry deadline if this progress event has not been seen before."""
+        """End an outage if this progress event has not been seen before."""
         if progress not in self._seen:
             self._seen.add(progress)
-            self._give_up_at = math.inf
+            self._follower.note_progress()

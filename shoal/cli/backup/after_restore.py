@@ -3,10 +3,10 @@
 from functools import partial
 
 from shoal.cli.client.api import Client, UnknownRoute
+from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import HostInfo, host_info
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
 from shoal.cli.client.selection import readable_clusters
-from shoal.cli.client.waiting import patiently
 from shoal.cli.ingress.floating_ip import floating_status
 from shoal.common.error_text import printable
 from shoal.model.api.git_routes import SOURCE_LIST
@@ -33,7 +33,7 @@ async def conclude_restore(client: Client) -> None:
     lines = []
     for fallback, step in steps.items():
         try:
-            lines += await patiently(partial(step, client))
+            lines += await Follower().ask(step, client)
         except ClusterError as error:
             lines.append(f"{fallback} ({error}).")
     if lines:

@@ -17,8 +17,8 @@ from shoal.cli.backup.volume_status import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.waiting import Reminder, read_progress, reminding, write_rest
-from shoal.common.aio.polling import Pace
+from shoal.cli.client.follower import Follower, write_rest
+from shoal.cli.client.waiting import reminding
 from shoal.model.api.schedule_changes import DEFAULT_KEEP
 from shoal.model.api.shoal_routes import (
     BACKUP_CREATE,
@@ -193,18 +193,16 @@ async def _now(client: Client, _: argparse.Namespace) -> int:
 
 
 async def _progress(client: Client) -> BackupStatus:
-    path = BACKUP_STATUS.path()
-    return await read_progress(lambda: client.get(path, BackupStatus), STATUS_COMMAND)
+    return await Follower(STATUS_COMMAND).ask(client.get, BACKUP_STATUS.path(), BackupStatus)
 
 
 async def _wait_for_backup(client: Client, before: BackupStatus) -> int:
-    status, pace, reminder = before, Pace(), Reminder()
+    status, follower = before, Follower(STATUS_COMMAND)
     while status.is_due and status.due_at == before.due_at and not status.error:
         if status.overdue and not before.overdue:
             break
-        reminder.say_if_due("Still backing up the cluster; this goes on if you press Ctrl-C")
-        await pace.pause()
-        status = await _progress(client)
+        follower.remind("Still backing up the cluster; this goes on if you press Ctrl-C")
+        status = await follower.poll(client.get, BACKUP_STATUS.path(), BackupStatus)
     return _print(status, await volume_schedule.finished_status(client))
 
 

@@ -18,8 +18,7 @@ from shoal.cli.backup.restore_progress import (
     print_undo,
 )
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.waiting import Reminder, patiently
-from shoal.common.aio.polling import Pace
+from shoal.cli.client.follower import Follower
 from shoal.common.error_text import printable
 from shoal.model.api.apps import Verdict
 from shoal.model.api.definition_restore import (
@@ -66,7 +65,9 @@ async def recover(client: Client, arguments: argparse.Namespace) -> int:
             ) from error
     print("Fetching the definition and the images", flush=True)
     path = DEFINITION_RESTORE_DEPLOY.path(app=app)
-    deploy = await patiently(lambda: client.call("POST", path, DefinitionDeploy, body=request))
+    deploy = await Follower().repeat(
+        lambda: client.call("POST", path, DefinitionDeploy, body=request)
+    )
     rollout = RolloutClient(client, app, yes=True)
     rollout.has_begun = True
     if await report(rollout, _roll_out(rollout)):
@@ -111,10 +112,9 @@ async def _roll_out(rollout: RolloutClient) -> Verdict:
 
 async def _finished(client: Client, status: RestoreStatus) -> RestoreStatus:
     """Wait for the volumes that needed their services, and print the warnings about them."""
-    shown, pace, reminder = len(status.steps), Pace(), Reminder()
+    shown, follower = len(status.steps), Follower("shoal status")
     while status.state is not RestoreState.DONE:
-        reminder.say_if_due(f"Still restoring {status.app}")
-        status = await next_status(client, status, pace)
+        status = await next_status(client, status, follower)
     for step in status.steps[shown:]:
         if step.startswith("Warning"):
             print(printable(step))

@@ -4,16 +4,16 @@ import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from functools import partial
 
 from msgspec import Struct
 
 from shoal.cli.apps.exec import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
-from shoal.cli.client.waiting import OUTAGE_SECONDS, patiently, read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import confirm_deletion
 from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import (
     HOLD_CREATE,
@@ -136,24 +136,20 @@ class HostVolume(Struct, frozen=True):
 
     async def wait_for_services(self) -> None:
         """Wait for the volume's services. Pulls and health checks have their own timeouts."""
-        said = set[str]()
-        begun, pace = monotonic(), Pace()
+        said, follower = set[str](), Follower("shoal status")
         while self.node:
-            places = await read_progress(
-                lambda: places_of(self.client, self.name), "shoal status"
-            )
+            places = await follower.poll(places_of, self.client, self.name)
             here = [place for place in places if place.node_id == self.node]
             waiting = [why for place in here for why in place.waiting]
             if not waiting:
                 return
-            if not here[0].is_starting and monotonic() > begun + _PATIENCE_SECONDS:
+            if not here[0].is_starting and follower.waited > _PATIENCE_SECONDS:
                 raise Unavailable(
                     f"{self.title} is ready, but a service is not running: {waiting[0]}"
                 )
-            if monotonic() > begun + 5 and waiting[0] not in said:
+            if follower.waited > 5 and waiting[0] not in said:
                 print(f"Waiting for {waiting[0]}", file=sys.stderr)
                 said.add(waiting[0])
-            await pace.pause()
 
 
 async def is_manager(client: Client) -> bool:
@@ -229,18 +225,15 @@ async def find_volume(
 
 async def wait_for_reboots(client: Client, request: HoldRequest) -> None:
     """Wait until no node of a move has a reboot before it. Managers before 0.5 never wait."""
-    said, pace, query = "", Pace(), {"check": "1", "reboots": "1"}
-
-    async def ask() -> HoldStatus:
-        return await client.call(
-            "POST", HOLD_CREATE.path(), HoldStatus, body=request, query=query
-        )
-
-    while reboot := (await patiently(ask, OUTAGE_SECONDS)).waits_for:
+    said, follower, query = "", Follower(), {"check": "1", "reboots": "1"}
+    follower.patience = _PATIENCE_SECONDS  # this manager may be the node that reboots
+    check = partial(
+        client.call, "POST", HOLD_CREATE.path(), HoldStatus, body=request, query=query
+    )
+    while reboot := (await follower.poll(check)).waits_for:
         if reboot != said:
             print(printable(f"Waiting for {reboot}."), file=sys.stderr, flush=True)
         said = reboot
-        await pace.pause()
 
 
 @asynccontextmanager
@@ -261,7 +254,8 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
                 await stopped.wait()
                 yield hold.id
                 renewing.cancel()
-        await client.send("POST", HOLD_FINISH.path(id=hold.id))
+        finish = partial(client.send, "POST", HOLD_FINISH.path(id=hold.id))
+        await Follower().write(finish, "The last step may not be stored")
     except BaseException:
         try:
             await client.send("DELETE", HOLD_RELEASE.path(id=hold.id))
@@ -271,17 +265,11 @@ async def services_stopped(client: Client, request: HoldRequest) -> AsyncIterato
 
 
 async def _renew(client: Client, hold: HoldStatus, stopped: asyncio.Event) -> None:
-    begun = renewed = monotonic()
-    pace = Pace(longest=_RENEW_SECONDS)
+    # Slow answers must not delay a renewal: the hold would end.
+    follower = Follower(pace=partial(Pace, _RENEW_SECONDS, urgent=True))
+    follower.patience, path = HOLD_TIME.seconds, HOLD_RENEW.path(id=hold.id)
     while True:
-        try:
-            if (await client.call("POST", HOLD_RENEW.path(id=hold.id), HoldStatus)).stopped:
-                stopped.set()
-            renewed = monotonic()
-        except Unavailable:  # a leader change must not abort a long copy
-            if monotonic() - renewed > HOLD_TIME.seconds:
-                raise
-        if not stopped.is_set() and monotonic() - begun > hold.stop_seconds + _PATIENCE_SECONDS:
+        if (await follower.poll(client.call, "POST", path, HoldStatus)).stopped:
+            stopped.set()
+        if not stopped.is_set() and follower.waited > hold.stop_seconds + _PATIENCE_SECONDS:
             raise Unavailable("the volume's tasks did not stop, or the leader is not upgraded")
-        # During the copy, slow answers must not delay a renewal: the hold would end.
-        await (asyncio.sleep(_RENEW_SECONDS) if stopped.is_set() else pace.pause())

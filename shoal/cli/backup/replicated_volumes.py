@@ -17,11 +17,9 @@ from shoal.cli.backup.host_volume import (
 )
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.client.waiting import read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.api.replicated_volumes import (
@@ -34,9 +32,10 @@ from shoal.model.api.replicated_volumes import (
 )
 from shoal.model.api.route import Route
 from shoal.model.api.volume_transfer import HoldRequest
-from shoal.model.errors import FailedPrecondition, InvalidArgument
+from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
 
 _QUIET_SECONDS, _REPEAT_SECONDS = 5.0, 15.0
+_LIST = "shoal volume ls"
 _CHECK = {"check": "1"}
 
 
@@ -113,7 +112,7 @@ async def _replicate(client: Client, arguments: argparse.Namespace) -> int:
     plan = await _plan(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
     _print_effects(plan)
     change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_CONVERT, request)
-    statuses = {status.name: status for status in await _progress(client)}
+    statuses = {status.name: status for status in await Follower(_LIST).ask(_statuses, client)}
     for name in change.volumes:
         status = statuses.get(name)
         if (status is None) is not request.off:
@@ -162,7 +161,7 @@ async def move(client: Client, names: tuple[str, ...], arguments: argparse.Names
     change = await carry_out(client, shoal_routes.REPLICATED_VOLUME_MOVE, request)
     print(printable(f"Moved {', '.join(change.volumes)} to {change.node}"), flush=True)
     await _wait_for_services(client, change)
-    target = await find_volume(client, names[0], arguments.to)
+    target = await Follower().ask(find_volume, client, names[0], arguments.to)
     await target.run_hook(arguments.after, arguments.hook_user)
     return 0
 
@@ -178,38 +177,36 @@ async def remove(client: Client, name: str, *, only_check: bool = False) -> None
 
 async def _wait_for_services(client: Client, change: VolumeChange) -> None:
     for name in change.volumes:
-        for place in await places_of(client, name):
+        for place in await Follower("shoal status").ask(places_of, client, name):
             if place.hostname == change.node:
                 await HostVolume(
                     client, name, place.node_id, place.hostname
                 ).wait_for_services()
 
 
-async def _progress(client: Client) -> Sequence[ReplicatedVolumeStatus]:
-    return await read_progress(lambda: _statuses(client), "shoal volume ls")
+async def _progress(client: Client, names: Sequence[str]) -> list[ReplicatedVolumeStatus]:
+    statuses = [status for status in await _statuses(client) if status.name in names]
+    if any(status.state is VolumeState.UNKNOWN for status in statuses):
+        raise Unavailable(f"{client.url} has no quorum")
+    return statuses
 
 
 async def _wait_for(client: Client, names: Sequence[str]) -> None:
     """Wait until the leader has carried out the requests for these volumes."""
-    said, quiet_until, repeat_at = "", monotonic() + _QUIET_SECONDS, 0.0
-    pace = Pace()
+    said, repeat_at, follower = "", 0.0, Follower(_LIST)
     while names:
-        statuses = [s for s in await _progress(client) if s.name in names]
+        statuses = await follower.poll(_progress, client, names)
         if not (busy := [status for status in statuses if status.is_busy]):
             _check_failures(statuses)
             return
         line = f"{busy[0].name} ({busy[0].state}): {busy[0].message}"
         is_news = re.sub(r"\d+%", "", line) != re.sub(r"\d+%", "", said)
-        if monotonic() > quiet_until and (
-            is_news or (line != said and monotonic() > repeat_at)
-        ):
+        is_due = is_news or (line != said and follower.waited > repeat_at)
+        if is_due and follower.waited > _QUIET_SECONDS:
             if not said:
-                print(
-                    "This goes on if you press Ctrl-C: see `shoal volume ls`.", file=sys.stderr
-                )
+                print(f"This goes on if you press Ctrl-C: see `{_LIST}`.", file=sys.stderr)
             print(printable(line), file=sys.stderr)
-            said, repeat_at = line, monotonic() + _REPEAT_SECONDS
-        await pace.pause()
+            said, repeat_at = line, follower.waited + _REPEAT_SECONDS
 
 
 def _check_failures(statuses: Sequence[ReplicatedVolumeStatus]) -> None:

@@ -12,9 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
 from shoal.cli.client.remote_host import open_hosts
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
 from shoal.model.errors import (
@@ -112,16 +111,15 @@ async def _running_node(client: Client, backup: MeshTopology) -> _Node:
 
 async def _check_managers_are_lost(nodes: Sequence[Client]) -> None:
     """A working manager would take the new key off its nodes, and two clusters would result."""
-    deadline, pace = monotonic() + _NOTICE_SECONDS, Pace()
+    path, follower = shoal_routes.HOST_STATE.path(), Follower()
     for node in nodes:
-        while manager := (await node.get(shoal_routes.HOST_STATE.path(), _Session)).manager:
-            if monotonic() > deadline:
+        while manager := (await follower.poll(node.get, path, _Session)).manager:
+            if follower.waited > _NOTICE_SECONDS:
                 raise FailedPrecondition(
                     f"{node.url} still has a working manager at {manager}: stop the managers"
                     " first, or run `shoal restore --force` on one of them; changes since the"
                     " backup are lost"
                 )
-            await pace.pause()
 
 
 def _check_no_worker_is_left_out(backup: MeshTopology) -> None:
@@ -162,20 +160,19 @@ async def _apply(client: Client, membership: MeshMembership) -> None:
 
 
 async def _wait_for_paths(client: Client, own: MeshPeer, nodes: Sequence[_Node]) -> None:
-    deadline, pace = monotonic() + HANDSHAKE_SECONDS, Pace()
+    follower = Follower()
     while True:
-        mesh = await client.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
+        mesh = await follower.poll(client.get, shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
         reached = {path.peer for path in mesh.paths if path.kind != "none"}
         silent = [node.client.url for node in nodes if node.membership.address not in reached]
         if not silent:
             return
-        if monotonic() > deadline:
+        if follower.waited > HANDSHAKE_SECONDS:
             raise Unavailable(
                 f"{own.name} has no WireGuard path to {', '.join(silent)} after"
                 f" {HANDSHAKE_SECONDS:g} s: open port {own.port}/udp on {own.name}, and give"
                 " its public IP address with --advertise-addr if it is behind NAT"
             )
-        await pace.pause()
 
 
 async def _undo(client: Client, nodes: Sequence[_Node]) -> list[str]:

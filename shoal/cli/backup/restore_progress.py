@@ -1,15 +1,12 @@
 """Confirms a restore of an app, and follows its volumes."""
 
 import argparse
-import asyncio
-import sys
 from collections.abc import Sequence
 from datetime import datetime
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.waiting import Reminder, read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import confirm, has_terminal
-from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
 from shoal.model.api.volume_backups import (
@@ -47,31 +44,34 @@ async def follow_restore(
     client: Client, status: RestoreStatus, *, will_deploy: bool = False
 ) -> RestoreStatus:
     """Print the steps while the restore is running; raise if it fails."""
-    shown, pace, reminder = 0, Pace(), Reminder()
-    try:
-        while True:
-            for step in status.steps[shown:]:
-                if not (will_deploy and step.startswith(WAITING_STEP)):
-                    print(printable(step), flush=True)
-                reminder = Reminder()
-            shown = len(status.steps)
-            if status.state is not RestoreState.RUNNING:
-                return status
-            reminder.say_if_due(f"Still restoring {status.app}")
-            status = await next_status(client, status, pace)
-    except asyncio.CancelledError:
-        cancel = app_command("restore", status.app, ("--cancel",))
-        rest = ", but deploys nothing: run the command again afterwards" if will_deploy else ""
-        print(f"\nThe restore goes on{rest}. To end it: {cancel}", file=sys.stderr)
-        raise
+    shown, follower = 0, Follower("shoal status")
+    cancel = app_command("restore", status.app, ("--cancel",))
+    rest = ", but deploys nothing: run the command again afterwards" if will_deploy else ""
+    follower.hint = f"The restore goes on{rest}. To end it: {cancel}"
+    while True:
+        for step in status.steps[shown:]:
+            if not (will_deploy and step.startswith(WAITING_STEP)):
+                print(printable(step), flush=True)
+            follower.note_progress()
+        shown = len(status.steps)
+        if status.state is not RestoreState.RUNNING:
+            return status
+        status = await next_status(client, status, follower)
 
 
-async def next_status(client: Client, before: RestoreStatus, pace: Pace) -> RestoreStatus:
-    await pace.pause()
+async def poll_restore(
+    client: Client, before: RestoreStatus, follower: Follower
+) -> RestoreStatus:
     path = APP_RESTORE_STATUS.path(app=before.app)
-    status = await read_progress(lambda: client.get(path, RestoreStatus), "shoal status")
-    if status.id != before.id:
-        raise Conflict(f"this restore has ended, and another one of {status.app} has begun")
+    replaced = Conflict(f"this restore has ended, and another one of {before.app} has begun")
+    return await follower.poll_same(before, lambda: client.get(path, RestoreStatus), replaced)
+
+
+async def next_status(
+    client: Client, before: RestoreStatus, follower: Follower
+) -> RestoreStatus:
+    follower.remind(f"Still restoring {before.app}")
+    status = await poll_restore(client, before, follower)
     if status.state is RestoreState.FAILED:
         hint = "" if "cancelled" in status.error else " `shoal status` shows what to do next."
         raise FailedPrecondition(f"{status.error.rstrip('.')}.{hint}")

@@ -7,9 +7,8 @@ from shoal.cli.backup.app_backups import add_parser, add_volume_argument, named_
 from shoal.cli.backup.volume_status import STATUS_COMMAND, duration_text
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import run_with_client
-from shoal.cli.client.waiting import Reminder, read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.subcommands import Subcommands
-from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_BACKUP_STATUS, APP_RESTORE_TEST
 from shoal.model.api.volume_backups import (
@@ -59,18 +58,15 @@ async def _wait(client: Client, app: str, request: RestoreTestRequest) -> list[V
         named = (is_same_volume(text, app, volume.volume) for text in request.volumes)
         return volume.state is not BackupState.EXCLUDED and (not request.volumes or any(named))
 
-    path, pace, reminder = APP_BACKUP_STATUS.path(app=app), Pace(), Reminder()
+    path, follower = APP_BACKUP_STATUS.path(app=app), Follower(STATUS_COMMAND)
     while True:
-        status = await read_progress(
-            lambda: client.get(path, VolumeBackupStatus), STATUS_COMMAND
-        )
+        status = await follower.poll(client.get, path, VolumeBackupStatus)
         volumes = list(filter(matters, status.volumes))
         if not (busy := sorted({v.volume for v in volumes if _of(v).is_requested})):
             return volumes
-        reminder.say_if_due(
+        follower.remind(
             f"Still testing {first_names(busy, 5)}; this goes on if you press Ctrl-C"
         )
-        await pace.pause()
 
 
 def _of(volume: VolumeBackup) -> RestoreTest:

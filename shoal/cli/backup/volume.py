@@ -22,6 +22,7 @@ from shoal.cli.backup.host_volume import (
 )
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument
 from shoal.common.backup.encryption import encrypt
 from shoal.model.api.shoal_routes import (
@@ -115,7 +116,9 @@ async def _backup(client: Client, arguments: argparse.Namespace) -> int:
         client.stream("GET", VOLUME_BACKUP.path(), query=volume.query) as archive,
     ):
         encrypted = encrypt(archive, arguments.passphrase)
-        await files.write_file(arguments, encrypted, (await volume.use()).disk_used)
+        await files.write_file(
+            arguments, encrypted, (await Follower().ask(volume.use)).disk_used
+        )
     return 0
 
 
@@ -157,11 +160,8 @@ async def _restore(client: Client, arguments: argparse.Namespace) -> int:
     if obstacle:
         print(f"Its services cannot start yet: {obstacle}.", file=sys.stderr)
         return 1 if arguments.after else 0
-    used = (
-        [place for place in await places_of(client, volume.name) if place.is_claimed]
-        if volume.node
-        else []
-    )
+    places = await Follower().ask(places_of, client, volume.name) if volume.node else []
+    used = [place for place in places if place.is_claimed]
     if used and all(place.node_id != volume.node for place in used):
         print(f"Its services keep using the volume of that name on {used[0].hostname}.")
     await volume.wait_for_services()
@@ -196,9 +196,8 @@ async def _move(client: Client, arguments: argparse.Namespace) -> int:
         for volume in sources:
             print(f"Copying {volume.title} to {target.hostname}", flush=True)
             query = MultiDict({"name": volume.name, "force": str(int(arguments.force))})
-            query.extend(
-                [("label", f"{k}={v}") for k, v in (await volume.use()).labels.items()]
-            )
+            labels = (await Follower().ask(volume.use)).labels
+            query.extend([("label", f"{k}={v}") for k, v in labels.items()])
             await client.send("POST", HOLD_COPY.path(id=hold_id), query=query)
     print(f"Moved {', '.join(names)} to {target.hostname}", flush=True)
     try:

@@ -13,7 +13,7 @@ from shoal.cli.backup.volume_status import (
     wait_for_backups,
 )
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.waiting import read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
 from shoal.model.api.repositories import Retention, check_retention
 from shoal.model.api.shoal_routes import (
@@ -134,7 +134,7 @@ async def cluster_status(client: Client) -> VolumeBackupStatus | None:
 
 
 async def finished_status(client: Client) -> VolumeBackupStatus | None:
-    status = await read_progress(lambda: cluster_status(client), STATUS_COMMAND)
+    status = await Follower(STATUS_COMMAND).ask(cluster_status, client)
     if status is None or status.selection is None:
         return status
     return await wait_for_backups(client, VOLUME_BACKUPS_STATUS.path())

@@ -6,9 +6,8 @@ from contextlib import contextmanager
 from datetime import datetime
 
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.waiting import Reminder, read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.tables import print_table
-from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
 from shoal.model.api.volume_backups import (
     BackupState,
@@ -54,11 +53,9 @@ async def _wait_for_each(
     client: Client, path: str, matters: Callable[[VolumeBackup], bool]
 ) -> VolumeBackupStatus:
     done: set[tuple[str, str, str]] = set()
-    pace, reminder = Pace(), Reminder()
+    follower = Follower(STATUS_COMMAND)
     while True:
-        status = await read_progress(
-            lambda: client.get(path, VolumeBackupStatus), STATUS_COMMAND
-        )
+        status = await follower.poll(client.get, path, VolumeBackupStatus)
         volumes = {(v.app, v.volume, v.node): v for v in status.volumes if matters(v)}
         done |= {key for key, volume in volumes.items() if not volume.is_busy}
         apps = {
@@ -67,10 +64,9 @@ async def _wait_for_each(
         done |= {key for key, definition in apps.items() if not definition.is_busy}
         if not (busy := sorted({key[1] for key in {*volumes, *apps} - done})):
             return status
-        reminder.say_if_due(
+        follower.remind(
             f"Still backing up {first_names(busy, 5)}; this goes on if you press Ctrl-C"
         )
-        await pace.pause()
 
 
 def print_status(status: VolumeBackupStatus) -> None:

@@ -31,6 +31,7 @@ from shoal.cli.client.saved_clusters import SavedCluster
 from shoal.cli.client.selection import name_cluster, select
 from shoal.cli.client.ssh import ssh_dialer
 from shoal.cli.client.version_check import check_version
+from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, Unavailable, first_of
 
 _MAX_PARENT_BYTES = 64  # a socket's path has 103 on macOS, and ssh appends 17 to its name
@@ -91,8 +92,13 @@ def run_command(command: Callable[[], Awaitable[int]]) -> int:
     async def main() -> int:
         if task := asyncio.current_task():
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
-        with first_error():
-            return await command()
+        try:
+            with first_error():
+                return await command()
+        except asyncio.CancelledError as cancelled:
+            for hint in getattr(cancelled, "__notes__", ())[-1:]:  # from `on_interrupt`
+                print(f"\n{printable(hint)}", file=sys.stderr)
+            raise
 
     try:
         return asyncio.run(main())

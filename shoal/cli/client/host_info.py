@@ -1,6 +1,5 @@
 """What a host says about itself and its cluster in `docker info`."""
 
-import asyncio
 from collections.abc import Mapping
 from datetime import datetime
 
@@ -8,13 +7,11 @@ from msgspec import field
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import answer_within
 from shoal.common.error_text import printable
 from shoal.model.api.docker_routes import INFO
-from shoal.model.errors import Unavailable
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.spec.cluster import RemoteManager
-
-_ANSWER_SECONDS = 60
 
 
 class _Spec(SwarmJSON, frozen=True, kw_only=True):
@@ -72,11 +69,8 @@ class HostInfo(SwarmJSON, frozen=True, kw_only=True):
 
 
 async def host_info(client: Client) -> HostInfo:
-    try:
-        async with asyncio.timeout(_ANSWER_SECONDS):
-            return await client.get(INFO.path(), HostInfo)
-    except TimeoutError as error:
-        raise Unavailable(f"{client.url} has not responded for {_ANSWER_SECONDS} s") from error
+    async with answer_within(client.url):
+        return await client.get(INFO.path(), HostInfo)
 
 
 async def swarm_state(client: Client) -> SwarmState:

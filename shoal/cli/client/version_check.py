@@ -1,18 +1,15 @@
 """Checks that a host serves this CLI's version of the `/shoal/` API."""
 
-import asyncio
-
 from msgspec import field
 
 from shoal import __version__
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
+from shoal.cli.client.waiting import answer_within
 from shoal.model.api.apps import API_VERSION, ApiVersions
 from shoal.model.api.shoal_routes import API_VERSIONS
-from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import FailedPrecondition, NotFound
 from shoal.model.formats.json_names import SwarmJSON
-
-_ANSWER_SECONDS = 60
 
 
 class _EngineVersion(SwarmJSON, frozen=True, kw_only=True):
@@ -22,10 +19,8 @@ class _EngineVersion(SwarmJSON, frozen=True, kw_only=True):
 async def check_version(client: Client) -> None:
     """Raise FailedPrecondition for a Docker Engine or an incompatible Shoal."""
     try:
-        async with asyncio.timeout(_ANSWER_SECONDS):
+        async with answer_within(client.url):
             served = await client.get(API_VERSIONS.path(), ApiVersions)
-    except TimeoutError as error:
-        raise Unavailable(f"{client.url} has not responded for {_ANSWER_SECONDS} s") from error
     except NotFound as error:
         raise FailedPrecondition(await _why_not_served(client)) from error
     if API_VERSION not in served.versions:

@@ -1,21 +1,15 @@
-"""Waits through outages of the managers, and tells the user what a command waits for."""
+"""Tells the user what a command waits for, and limits the wait for one answer."""
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
-from typing import TypeVar
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
 
-from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.errors import Unavailable
 
-T = TypeVar("T")
-
 _QUIET_SECONDS, _LONGEST_QUIET_SECONDS = 20.0, 300.0
-OUTAGE_SECONDS = 300.0
-"""How long a command whose work has begun waits for the managers to respond again."""
 
 
 class Reminder:
@@ -56,43 +50,10 @@ def reminding(text: str) -> Iterator[None]:
         timer.cancel()
 
 
-async def patiently(
-    request: Callable[[], Awaitable[T]],
-    seconds: float = 60.0,
-    is_outage: Callable[[Unavailable], bool] = lambda _: True,
-) -> T:
-    """Repeat a request while the managers elect a leader or restart."""
-    pace, reminder, deadline = Pace(), Reminder(), monotonic() + seconds
-    while True:
-        try:
-            return await request()
-        except Unavailable as error:
-            if monotonic() > deadline or not is_outage(error):
-                raise
-            reminder.say_if_due(f"Still waiting for the cluster: {error}")
-        await pace.pause()
-
-
-async def read_progress(request: Callable[[], Awaitable[T]], command: str) -> T:
-    """Read the state of work that goes on without this client. `command` also shows it."""
+@asynccontextmanager
+async def answer_within(server: str, seconds: float = 60.0) -> AsyncIterator[None]:
     try:
-        return await patiently(request, OUTAGE_SECONDS)
-    except Unavailable as error:
-        raise Unavailable(
-            f"{error}\n  The request is stored, and its work goes on once the cluster responds."
-            f" `{command}` shows the result."
-        ) from error
-
-
-async def write_rest(request: Callable[[], Awaitable[T]], state: str) -> T:
-    """Send a later step of a command, which is safe to repeat. `state` says what is stored.
-
-    Only a manager's own outage names a time to retry. A storage that is down fails at once.
-    """
-    try:
-        with reminding("Still waiting for the cluster to store the change"):
-            return await patiently(
-                request, OUTAGE_SECONDS, lambda error: error.retry_after is not None
-            )
-    except Unavailable as error:
-        raise Unavailable(f"{error}\n  {state}: run this command again.") from error
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError as error:
+        raise Unavailable(f"{server} has not responded for {seconds:.0f} s") from error

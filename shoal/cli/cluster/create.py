@@ -13,6 +13,7 @@ from itertools import chain
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import run_command
+from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedClusters, edit_clusters
 from shoal.cli.cluster import forming, from_backup, layout
@@ -21,7 +22,7 @@ from shoal.cli.cluster.checks import check_hosts, same_machines
 from shoal.cli.cluster.enrollment import Enrollment, Recruit, enroll
 from shoal.cli.cluster.from_backup import Backup
 from shoal.cli.cluster.host_options import add_host_arguments, find_host, options_of_hosts
-from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.recreation import RecreatedApps
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
@@ -194,7 +195,7 @@ class _Creation:
                 raise FailedPrecondition(
                     f"{error}\nThe cluster exists. To finish it, run the command again."
                 ) from error
-        for warning in architecture_warnings(await list_nodes(first.client)):
+        for warning in architecture_warnings(await Follower().ask(list_nodes, first.client)):
             self._progress.display.note(warning)
         with edit_clusters() as saved:
             saved.named(self._name).first_key = ""

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client import DEFAULT_SOCKET
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import RUN_AGAIN, Follower, on_interrupt, wait_while
 from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import SavedClusters, SavedNode, update_cluster
@@ -20,11 +21,9 @@ from shoal.cli.cluster.checks import Applicant, Objection, objections_of
 from shoal.cli.cluster.host_facts import HostFacts, read_facts
 from shoal.cli.cluster.host_options import with_ssh_address
 from shoal.cli.cluster.installation import install_hosts
-from shoal.cli.cluster.nodes import inspect_node, list_nodes, wait_for_role, wait_while
+from shoal.cli.cluster.nodes import inspect_node, list_nodes, wait_for_role
 from shoal.cli.cluster.progress import HostProgress, open_progress
 from shoal.cli.doctor.self_test import run_self_test
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
@@ -202,10 +201,10 @@ class Enrollment:
 
     async def finish(self, cluster: Client, cluster_id: str, recruit: Recruit) -> None:
         """Save a host that has become a node, and wait until it has its role."""
-        state = await swarm_state(recruit.client)
+        state = await Follower().ask(swarm_state, recruit.client)
         if state.error.startswith((IS_COPY, MAY_BE_COPY)):  # the saved address is another's
             raise FailedPrecondition(state.error)
-        node = await inspect_node(cluster, state.node_id)
+        node = await Follower().ask(inspect_node, cluster, state.node_id)
         saved = SavedNode(
             node_id=node.id,
             name=recruit.facts.hostname,
@@ -247,17 +246,16 @@ class Enrollment:
 
 async def _is_copy(cluster: Client, recruit: Recruit) -> bool:
     """Whether a host with a node's identity is refused. One that has just booted may be yet."""
-    deadline, pace = monotonic() + _ADMISSION_SECONDS, Pace()
+    follower = Follower()
     while True:
-        state = await swarm_state(recruit.client)
+        state = await follower.poll(swarm_state, recruit.client)
         if state.error.startswith(IS_COPY):
             return True
-        node = await inspect_node(cluster, state.node_id)
+        node = await follower.ask(inspect_node, cluster, state.node_id)
         if not state.error and node.name == recruit.facts.hostname:
             return False
-        if monotonic() > deadline:
+        if follower.waited >= _ADMISSION_SECONDS:
             break
-        await pace.pause()
     if node.is_ready:
         reports = f", and reports: {state.error}" if state.error else ""
         raise FailedPrecondition(
@@ -276,7 +274,7 @@ async def enroll(
     async with AsyncExitStack() as stack:
         hosts = await stack.enter_async_context(open_hosts(list(options)))
         clients = {host: await stack.enter_async_context(host.api()) for host in hosts}
-        with ExitStack() as shown:
+        with on_interrupt(RUN_AGAIN), ExitStack() as shown:
             progress = shown.enter_context(open_progress(title, arguments.progress))
             enrollment = Enrollment(arguments, progress, shown.close)
             recruits = await progress.on_each(

@@ -16,7 +16,7 @@ from shoal.cli.backup.passphrases import OLD_PASSPHRASE, choose_passphrases
 from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.snapshot_facts import SnapshotFacts, facts_of
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.waiting import patiently
+from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.checks import Objection
 from shoal.cli.cluster.enrollment import Recruit
 from shoal.common.backup import s3
@@ -118,7 +118,7 @@ class Backup(Struct, frozen=True, kw_only=True):
     async def check_continues(self, client: Client, host: str) -> None:
         """Refuse a manager whose cluster an earlier run has not made from this backup's."""
         try:
-            status = await patiently(lambda: read_status(client))
+            status = await Follower().ask(read_status, client)
         except UnknownRoute:
             status = None
         if status is None or status.cluster_id != self.facts.cluster_id:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from shoal.cli.client.api import Client, UnknownRoute
 from shoal.cli.client.command import add_connection_arguments, connect, run_command
 from shoal.cli.client.endpoint import Endpoint, SshEndpoint, ssh_endpoint
+from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import SwarmState, host_info, swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, SavedNode, update_cluster
 from shoal.cli.client.selection import (
@@ -25,7 +26,7 @@ from shoal.cli.client.selection import (
     select,
 )
 from shoal.cli.cluster import survivors
-from shoal.cli.cluster.nodes import inspect_node, wait_for_role, wait_while
+from shoal.cli.cluster.nodes import inspect_node, wait_for_role
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.cluster.survivors import Plan
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
@@ -245,7 +246,7 @@ async def _force(kept: _Host, hosts: Sequence[_Host]) -> None:
 
     await kept.client.send("POST", SWARM_INIT.path(), body=InitRequest(force_new_cluster=True))
     await wait_while(obstacle, _QUORUM_SECONDS, "Run `shoal doctor` there.")
-    state = await swarm_state(kept.client)
+    state = await Follower().ask(swarm_state, kept.client)
     print(f"The cluster has a quorum again, with {kept.name} as its manager.", flush=True)
     body = RemoteManagers(remote_managers=state.remote_managers or ())
     for host in hosts:
@@ -265,7 +266,8 @@ async def _bring_back(cluster: Client, plan: Plan) -> None:
             print(printable(f"Waiting for {manager.name} to follow."), flush=True)
             await wait_for_role(cluster, manager.node_id)
         for manager in plan.promoted:
-            await change_role(cluster, await inspect_node(cluster, manager.node_id), "manager")
+            node = await Follower().ask(inspect_node, cluster, manager.node_id)
+            await change_role(cluster, node, "manager")
             print(printable(f"{manager.name} is a manager again."), flush=True)
     except ClusterError as error:
         raise FailedPrecondition(

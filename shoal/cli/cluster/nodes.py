@@ -1,16 +1,15 @@
 """Reads a cluster's nodes, changes their roles, and waits for the effect."""
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 
 from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
+from shoal.cli.client.follower import wait_while
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.packages import ARCHITECTURES
-from shoal.model.errors import NotFound, Unavailable
+from shoal.model.errors import NotFound
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.mesh import MeshTopology
 from shoal.model.plugins import short_name
@@ -144,20 +143,3 @@ async def wait_for_role(cluster: Client, node_id: str, *, must_be_ready: bool = 
 
     remedy = "Run `shoal doctor` on that host, and then this command again."
     await wait_while(obstacle, _SETTLE_SECONDS, remedy)
-
-
-async def wait_while(
-    obstacle: Callable[[], Awaitable[str]], seconds: float, remedy: str
-) -> None:
-    """Poll until `obstacle` returns nothing. Managers may be unavailable meanwhile."""
-    deadline, pace = monotonic() + seconds, Pace()
-    while True:
-        try:
-            reason = await obstacle()
-        except Unavailable as error:
-            reason = str(error)
-        if not reason:
-            return
-        if monotonic() > deadline:
-            raise Unavailable(f"after {seconds:g} s, {reason}.\n  {remedy}")
-        await pace.pause()

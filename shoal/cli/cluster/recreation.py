@@ -7,19 +7,19 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 
 from shoal.cli.apps.display import Display
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.backup.after_restore import about_dns, about_tokens, about_webhooks
 from shoal.cli.backup.replicated_volumes import carry_out
+from shoal.cli.backup.restore_progress import poll_restore
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.waiting import OUTAGE_SECONDS, patiently
+from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.from_backup import read_status
 from shoal.cli.cluster.take_over import describe_paused, take_over
 from shoal.cli.confirmation import confirm, has_terminal
 from shoal.cli.ingress.floating_ip import floating_status
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
+from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.api.apps import Progress
@@ -27,7 +27,6 @@ from shoal.model.api.replicated_volumes import ReplicateRequest
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus, app_command
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal
 from shoal.model.formats.wording import utc_text
-from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.floating_ip import FLOATING_SERVICE
 from shoal.model.ingress.traefik_source import PROXY_SERVICE
 from shoal.model.recreation import (
@@ -41,6 +40,7 @@ from shoal.model.recreation import (
 )
 from shoal.model.take_over import TAKE_OVER_COMMAND
 
+_STATUS = "shoal status"
 _APPS_AT_ONCE = 4
 _HEAD_START_SECONDS = 5.0
 """How long services with volumes start alone. They may need the app's others to get ready."""
@@ -50,7 +50,6 @@ _STUCK_SECONDS = 10.0
 """How long a stuck service gets for another attempt, and one that has crashed must run."""
 _START_SECONDS = 600.0
 """How long to wait while no further service becomes ready."""
-_ADDRESS_SECONDS = 10.0
 
 
 class RecreatedApps:
@@ -71,12 +70,11 @@ class RecreatedApps:
         """Return the status once nothing more happens by itself."""
         await self._post(shoal_routes.RECREATION_CONTINUE.path(), origin)
         await self._use_later_definitions()
-        status = await self._status()
+        status = await self._status(follower := Follower(_STATUS))
         with_data, waiting = status.awaited_data, {*status.awaited_images, *status.awaited_data}
         waiting -= self._without_definition.keys()
         self._held = {*waiting, *self._without_definition}
         await self._start()
-        pace = Pace()
         async with asyncio.TaskGroup() as group:
             while waiting:  # the leader fetches the images by itself, and reports a failure
                 for app in sorted(waiting):
@@ -86,9 +84,8 @@ class RecreatedApps:
                     waiting.remove(app)
                     work = self._restore(app) if app in with_data else self._start(app)
                     group.create_task(work, name=app)
-                await pace.pause()
-                status = await self._status()
-        for volume in (await self._status()).to_replicate:
+                status = await self._status(follower)
+        for volume in (await self._status(Follower(_STATUS))).to_replicate:
             await self._replicate(volume)
         return await self._wait_for_services()
 
@@ -96,7 +93,7 @@ class RecreatedApps:
         """Replace outdated apps before they get data that a later release has written."""
         path = shoal_routes.RECREATION_LATER_APPS.path()
         try:
-            later = await patiently(lambda: self._client.get(path, LaterApps))
+            later = await Follower().ask(self._client.get, path, LaterApps)
         except ClusterError as error:
             self._obstacles.append(
                 f"Apps that were deployed after this backup are unknown: {error}"
@@ -116,7 +113,7 @@ class RecreatedApps:
 
     async def _use_definition(self, app: str) -> None:
         path, request = shoal_routes.RECREATION_DEFINITION.path(), LostDataRequest(app=app)
-        used = await patiently(
+        used = await Follower().repeat(
             lambda: self._client.call("POST", path, LaterDefinition, body=request)
         )
         self._obstacles += used.obstacles
@@ -133,12 +130,10 @@ class RecreatedApps:
         await self._post(shoal_routes.RECREATION_START.path(), request)
 
     async def _post(self, path: str, body: object) -> None:
-        await patiently(lambda: self._client.send("POST", path, body=body))
+        await Follower().repeat(lambda: self._client.send("POST", path, body=body))
 
-    async def _status(self) -> RecreationStatus:
-        if (
-            status := await patiently(lambda: read_status(self._client), OUTAGE_SECONDS)
-        ) is None:
+    async def _status(self, follower: Follower) -> RecreationStatus:
+        if (status := await follower.poll(read_status, self._client)) is None:
             raise Internal(f"{self._client.url} does not know the backup that it was made from")
         return status
 
@@ -152,7 +147,7 @@ class RecreatedApps:
         try:
             async with self._turns:
                 self._show(app, "Finding", "the backups of its volumes")
-                begun = await patiently(
+                begun = await Follower().repeat(
                     lambda: self._client.call("POST", path, LostDataRestore, body=request)
                 )
                 self._errors[app] += begun.left_out
@@ -166,18 +161,14 @@ class RecreatedApps:
         await self._start(app)
 
     async def _follow(self, status: RestoreStatus) -> None:
-        app, swapped_at, pace = status.app, monotonic(), Pace()
-        path = shoal_routes.APP_RESTORE_STATUS.path(app=app)
+        app, swapped_at, follower = status.app, 0.0, Follower(_STATUS)
         while status.state is RestoreState.RUNNING:
             self._show(app, "Restoring", status.steps[-1] if status.steps else "its volumes")
             if not status.has_replaced_data:
-                swapped_at = monotonic()
-            elif app in self._held and monotonic() - swapped_at > _HEAD_START_SECONDS:
+                swapped_at = follower.waited
+            elif app in self._held and follower.waited - swapped_at > _HEAD_START_SECONDS:
                 await self._start(app)
-            await pace.pause()
-            status = await patiently(
-                lambda: self._client.get(path, RestoreStatus), OUTAGE_SECONDS
-            )
+            status = await poll_restore(self._client, status, follower)
         self._remarks += (step for step in status.steps if step.startswith("Warning: "))
         if status.state is RestoreState.FAILED:
             raise FailedPrecondition(status.error)
@@ -192,10 +183,10 @@ class RecreatedApps:
             self._remarks.append(f"Volume {volume} could not be replicated: {error}")
 
     async def _wait_for_services(self) -> RecreationStatus:
-        were_ready, pace = set[str](), Pace()
-        progress_at = late_at = monotonic()
+        were_ready, follower = set[str](), Follower(_STATUS)
+        progress_at = late_at = 0.0
         while True:
-            status, now = await self._status(), monotonic()
+            status, now = await self._status(follower), follower.waited
             late = [service for service in status.services if not service.is_ready]
             if (ready := {s.name for s in status.services if s.is_ready}) - were_ready:
                 were_ready, progress_at = were_ready | ready, now
@@ -213,12 +204,11 @@ class RecreatedApps:
                     self._show(app, "Error" if is_over else "Starting", own, failed=is_over)
             if is_over:
                 return status
-            await pace.pause()
 
     async def conclude(self, status: RecreationStatus, *, takes_over: bool) -> int:
         """Print what runs and what is left to do, offer the take-over; return the exit code."""
         late = [service for service in status.services if not service.is_ready]
-        client = self._client
+        client, ask = self._client, Follower().ask
         obstacles = [
             *self._obstacles,
             *(
@@ -242,12 +232,12 @@ class RecreatedApps:
             print(printable(line))
         print(printable(f"Running: {', '.join(running) or 'nothing'}"))
         _print_list("Not working yet", obstacles)
+        cluster = RemoteCluster(client)
+        ingress = await await_address_checks(cluster, await cluster.ingress())
         remarks = [
-            *about_dns(
-                await self._ingress(), await patiently(partial(floating_status, client))
-            ),
-            *await patiently(partial(about_tokens, client)),
-            *await patiently(partial(about_webhooks, client)),
+            *about_dns(ingress, await ask(floating_status, client)),
+            *await ask(about_tokens, client),
+            *await ask(about_webhooks, client),
             *self._remarks,
             *status.remarks,
         ]
@@ -261,17 +251,8 @@ class RecreatedApps:
             )
         return 0
 
-    async def _ingress(self) -> IngressStatus:
-        path, deadline = shoal_routes.INGRESS_STATUS.path(), monotonic() + _ADDRESS_SECONDS
-        pace = Pace()
-        while True:
-            ingress = await patiently(lambda: self._client.get(path, IngressStatus))
-            if not any(host.is_checking for host in ingress.hosts) or monotonic() > deadline:
-                return ingress
-            await pace.pause()
-
     async def _offer_take_over(self, *, is_complete: bool, takes_over: bool) -> None:
-        if not (paused := await patiently(lambda: describe_paused(self._client))):
+        if not (paused := await Follower().ask(describe_paused, self._client)):
             return
         print("", *paused, sep="\n", flush=True)
         if is_complete and not takes_over and has_terminal():
@@ -281,7 +262,7 @@ class RecreatedApps:
                 )
                 takes_over = True
         if is_complete and takes_over:
-            await patiently(lambda: take_over(self._client))
+            await Follower().ask(take_over, self._client)
             print("This cluster has taken over: nothing is paused any more.")
         else:
             why = "It has not taken over, because not all apps run. " if takes_over else ""

@@ -3,6 +3,7 @@
 import sys
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
 from shoal.cli.cluster.layout import even_managers_warning
@@ -18,15 +19,15 @@ async def change_role(cluster: Client, node: Node, role: str) -> None:
         if entry := saved.node(node.id):
             entry.is_manager = role == "manager"
 
-    cluster_id = (await swarm_state(cluster)).cluster.key
-    await set_role(cluster, node.id, role)
+    cluster_id = (await Follower().ask(swarm_state, cluster)).cluster.key
+    await Follower().ask(set_role, cluster, node.id, role)
     update_cluster(cluster_id, save)
     await wait_for_role(cluster, node.id, must_be_ready=role == "manager")
 
 
 async def advise_on_managers(cluster: Client) -> None:
     """Warn of an even number of managers, and of a single one that could have company."""
-    nodes = await list_nodes(cluster)
+    nodes = await Follower().ask(list_nodes, cluster)
     managers = sum(node.is_manager for node in nodes)
     if warning := even_managers_warning(managers):
         print(warning, file=sys.stderr)

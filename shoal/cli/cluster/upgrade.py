@@ -4,7 +4,6 @@ Each step first looks at what the host runs, so the command continues after a fa
 """
 
 import argparse
-import asyncio
 import os
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
@@ -14,6 +13,7 @@ from tempfile import TemporaryDirectory
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_command
+from shoal.cli.client.follower import RUN_AGAIN, Follower, on_interrupt, wait_while
 from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import (
@@ -24,6 +24,7 @@ from shoal.cli.client.saved_clusters import (
 )
 from shoal.cli.client.selection import has_connection_flag, name_cluster
 from shoal.cli.client.store_format import finish_upgrade
+from shoal.cli.client.waiting import answer_within
 from shoal.cli.cluster.checks import system_objections
 from shoal.cli.cluster.host_facts import read_facts
 from shoal.cli.cluster.installation import (
@@ -32,7 +33,7 @@ from shoal.cli.cluster.installation import (
     add_package_arguments,
     check_not_failed,
 )
-from shoal.cli.cluster.nodes import list_nodes, wait_while
+from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.package_source import PackageSource, choose_source
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
@@ -56,7 +57,6 @@ from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, Unava
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.releases import Release, UpgradeStatus
 
-_ANSWER_SECONDS = 60
 _HEALTH_SECONDS = 180
 _REMEDY = "The upgrade stops here. See `journalctl -u shoal` there, then run it again."
 _NOT_A_NODE = "it is not in a cluster: add it with `shoal node add`"
@@ -103,7 +103,8 @@ async def _upgrade(arguments: argparse.Namespace) -> int:
                     manager = await stack.enter_async_context(connect_as_asked(arguments))
             with progress.display.paused():
                 await name_cluster(manager, arguments)
-            await upgrade.run(manager)
+            with on_interrupt(RUN_AGAIN):
+                await upgrade.run(manager)
         return await _conclude(manager, source.version, upgrade.node_ids, arguments)
 
 
@@ -167,7 +168,7 @@ class _Upgrade:
         }
         if started:
             await wait_while(partial(_unhealthy, manager, started), _HEALTH_SECONDS, _REMEDY)
-        nodes = await _read_nodes(manager)
+        nodes = await Follower().ask(_read_nodes, manager)
         targets = self._by_node_id(nodes, manager)
         chosen = [node for node in nodes if node.id in targets]
         outdated = {key for key, target in targets.items() if not await self._runs(target)}
@@ -240,10 +241,10 @@ class _Upgrade:
         if not self._installer.is_installed(target):
             return False
         try:
-            async with asyncio.timeout(_ANSWER_SECONDS):
+            async with answer_within(target.name):
                 path = HOST_PACKAGE_LIST.path()
                 running = await self._clients[target.name].get(path, HostPackages)
-        except (NotFound, Unavailable, TimeoutError):  # 0.2 lacks the route
+        except (NotFound, Unavailable):  # 0.2 lacks the route
             return False
         if target.status:
             return running.source == self._source.digest
@@ -270,11 +271,9 @@ async def _unhealthy(manager: Client, node_ids: set[str]) -> str:
 
 async def _read_nodes(manager: Client) -> list[ClusterNode]:
     try:
-        async with asyncio.timeout(_ANSWER_SECONDS):
+        async with answer_within(manager.url):
             listed = await list_nodes(manager)
             status = await manager.get(UPGRADE_STATUS.path(), UpgradeStatus)
-    except TimeoutError as error:
-        raise Unavailable(f"{manager.url} has not responded for {_ANSWER_SECONDS} s") from error
     except NotFound as error:
         raise FailedPrecondition(
             f"{manager.url} is not a manager with Shoal 0.2 or later. Name one with -H, or"
@@ -312,7 +311,7 @@ async def _save_destinations(
     manager: Client, nodes: Sequence[ClusterNode], targets: dict[str, Target]
 ) -> None:
     """Add the destinations that a saved cluster lacks, for the next upgrade."""
-    cluster_id = (await swarm_state(manager)).cluster.key
+    cluster_id = (await Follower().ask(swarm_state, manager)).cluster.key
     saved = SavedClusters.load(os.environ).of_cluster_id(cluster_id)
     if saved:  # a cluster of 0.3 does not know its name
         await store_name(manager, saved.name)
@@ -329,7 +328,8 @@ async def _conclude(
     manager: Client, version: str, upgraded: set[str], arguments: argparse.Namespace
 ) -> int:
     """List the nodes that are left; if there are none, finish the upgrade."""
-    others = [node for node in await _read_nodes(manager) if node.id not in upgraded]
+    ask = Follower().ask  # the last host's restart may have caused an election
+    others = [node for node in await ask(_read_nodes, manager) if node.id not in upgraded]
     if left := [node for node in others if node.version != version]:
         names = ", ".join(f"{node.name} ({node.version or 'no answer'})" for node in left)
         text = f"Not upgraded yet: {names}. Run `shoal cluster upgrade USER@HOST...` for them."
@@ -340,8 +340,8 @@ async def _conclude(
     if others:
         print(f"Left unchanged: {', '.join(node.name for node in others)}.")
     print(f"All nodes run Shoal {version}.", flush=True)
-    print_upgrade_hint(await manager.get(INGRESS_STATUS.path(), IngressStatus))
-    status = await manager.get(UPGRADE_STATUS.path(), UpgradeStatus)
+    print_upgrade_hint(await ask(manager.get, INGRESS_STATUS.path(), IngressStatus))
+    status = await ask(manager.get, UPGRADE_STATUS.path(), UpgradeStatus)
     for obstacle in status.obstacles:
         print(f"The store's format cannot be raised yet: {printable(obstacle)}.")
     if status.rises_to is None:

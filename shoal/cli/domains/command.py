@@ -12,6 +12,7 @@ from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_status, service_of
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import Follower
 from shoal.cli.domains.listing import print_domains
 from shoal.cli.subcommands import add_subcommands
 from shoal.model.api.apps import Verdict
@@ -77,7 +78,8 @@ async def _add(client: Client, arguments: argparse.Namespace) -> int:
         return status
     names = {parse_pasted_route(text).name for text in change.add}
     print()
-    print_domains([row for row in (await _domains(client, app)).domains if row.name in names])
+    listed = await Follower().ask(_domains, client, app)
+    print_domains([row for row in listed.domains if row.name in names])
     return 0
 
 

@@ -1,8 +1,9 @@
 """`shoal dashboard --domain`: serves the dashboard on a domain of its own."""
 
 from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.remote_cluster import PatientCluster
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import on_interrupt
 from shoal.common.deploy_checks.https import await_certificates
 from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.model.api.domains import DashboardDomainRequest, DnsState, DomainList
@@ -13,8 +14,9 @@ async def set_domain(client: Client, domain: str, email: str) -> None:
     """Set the domain, and wait for the ingress and the certificate."""
     request = DashboardDomainRequest(domain=domain, email=email)
     found = await client.call("PUT", DASHBOARD_DOMAIN_SET.path(), DomainList, body=request)
-    (row,), cluster = found.domains, PatientCluster(client)
-    with open_display(f"Serving the dashboard at {row.url}", "auto") as display:
+    (row,), cluster = found.domains, RemoteCluster(client)
+    title = f"Serving the dashboard at {row.url}"
+    with on_interrupt(cluster.follower.hint), open_display(title, "auto") as display:
         if row.dns.state is not DnsState.OK:
             display.note(row.dns.message)
         await await_traefik(cluster, await cluster.ingress())

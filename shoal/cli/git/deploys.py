@@ -1,8 +1,6 @@
 """`shoal git logs` and `shoal git sync`: follows a deploy that the cluster runs."""
 
 import argparse
-import asyncio
-import math
 from collections.abc import Callable
 from contextlib import aclosing
 
@@ -10,12 +8,10 @@ from shoal.cli.apps.display import say
 from shoal.cli.apps.display_text import plain_text
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import first_error
+from shoal.cli.client.follower import Follower, on_interrupt
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import confirm_warnings
 from shoal.cli.git.listing import commit_text, poll_error
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.git_routes import SOURCE_LOG, SOURCE_STATUS, SOURCE_SYNC
 from shoal.model.api.git_sources import (
@@ -27,8 +23,6 @@ from shoal.model.api.git_sources import (
     SyncRequest,
 )
 from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
-
-_RECONNECT_SECONDS = 60
 
 
 async def logs(client: Client, arguments: argparse.Namespace) -> int:
@@ -84,11 +78,9 @@ async def await_result(
     """Show the log of a deploy that runs or has failed, and return its result."""
     if status.state not in (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.FAILED):
         return status
-    try:
+    hint = f"Interrupted. The deploy continues in the cluster: see `shoal git ls {app}`."
+    with on_interrupt(hint):
         return await _Log(client, app, branch, say).follow()
-    except asyncio.CancelledError:
-        say(f"\nInterrupted. The deploy continues in the cluster: see `shoal git ls {app}`.")
-        raise
 
 
 def report(status: BranchStatus) -> int:
@@ -126,23 +118,11 @@ class _Log:
         self._branch = branch
         self._show = show
         self._shown: list[str] = []
-        self._give_up_at = math.inf
+        self._follower = Follower(announce=lambda reason: say(f"Retrying: {reason}"))
 
     async def follow(self) -> BranchStatus:
         """Read to the deploy's end, also while a manager restarts or a leader is elected."""
-        pace = Pace()
-        while True:
-            try:
-                with first_error():
-                    return await self.read(follow=True)
-            except Unavailable as error:
-                if self._give_up_at == math.inf:
-                    say(f"Retrying: {error}")
-                    pace = Pace()
-                    self._give_up_at = monotonic() + _RECONNECT_SECONDS
-                elif monotonic() > self._give_up_at:
-                    raise
-            await pace.pause()
+        return await self._follower.repeat(lambda: self.read(follow=True))
 
     async def read(self, *, follow: bool) -> BranchStatus:
         query = {"branch": self._branch, "follow": str(int(follow))}
@@ -152,7 +132,7 @@ class _Log:
             aclosing(json_lines(chunks, LogEvent)) as events,
         ):
             async for event in events:
-                self._give_up_at = math.inf
+                self._follower.note_progress()
                 if event.restarts:
                     position = 0
                     self._forget(position)

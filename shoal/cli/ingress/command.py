@@ -4,10 +4,11 @@ import argparse
 
 import msgspec
 
-from shoal.cli.apps.remote_cluster import PatientCluster
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.waiting import reminding, write_rest
+from shoal.cli.client.follower import RUN_AGAIN, on_interrupt, write_rest
+from shoal.cli.client.waiting import reminding
 from shoal.cli.ingress import floating_ip
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
 from shoal.cli.ingress.proxies import add_proxy_arguments, print_proxies, with_proxies
@@ -91,9 +92,10 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
     )
     if address == "":
         await floating_ip.set_floating_ip(client, "")
-    cluster = PatientCluster(client)
+    cluster = RemoteCluster(client)
     spec = with_proxies(msgspec.structs.replace(before.spec, **given), arguments, before)
-    with reminding("Still waiting for Traefik to start"):
+    hint = RUN_AGAIN if address else cluster.follower.hint
+    with on_interrupt(hint), reminding("Still waiting for Traefik to start"):
         status = await switch_on(cluster, spec)
     if address:
         await write_rest(
@@ -102,10 +104,10 @@ async def _on(client: Client, arguments: argparse.Namespace) -> int:
         )
     status = await await_address_checks(cluster, status)
     # Read last, because the holder can change while nodes start.
-    is_new = bool(address) or not before.on
-    floating = await (floating_ip.await_holder if is_new else floating_ip.floating_progress)(
-        client
-    )
+    if address or not before.on:
+        floating = await floating_ip.await_holder(client)
+    else:
+        floating = await cluster.follower.ask(floating_ip.floating_status, client)
     _print(status)
     floating_ip.print_floating_ip(floating)
     return 0

@@ -10,11 +10,9 @@ import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.client.waiting import Reminder, read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.secret_input import read_secret
 from shoal.cli.tables import print_table
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.api.dns import (
@@ -253,26 +251,27 @@ async def _resume(client: Client, arguments: argparse.Namespace) -> int:
     return await _report(client, [name.name for zone in resumed for name in zone.names])
 
 
+async def _current_status(client: Client) -> DnsStatus:
+    if not (status := await _status(client)).is_current:  # it may not know the new names
+        raise Unavailable(f"{client.url} has no quorum")
+    return status
+
+
 async def _settled(client: Client, names: Collection[str]) -> DnsStatus:
     """Wait until the leader has tried to write these names."""
     seconds = _WAIT_SECONDS + _SECONDS_PER_NAME * len(names)
-    deadline, pace, reminder = monotonic() + seconds, Pace(), Reminder()
+    follower = Follower("shoal dns ls")
     while True:
-        status = await read_progress(lambda: _status(client), "shoal dns ls")
+        status = await follower.poll(_current_status, client)
         waiting = [n.name for n in _names(status) if n.name in names and n.state in _UNSETTLED]
-        if not status.is_current:  # without a quorum, this manager may not know the names
-            waiting = list(names)
         if not waiting:
             return status
-        if monotonic() > deadline:
+        if follower.waited > seconds:
             raise Unavailable(
                 f"the leader has not written {', '.join(waiting)} within {seconds:.0f} s,"
                 " and keeps trying: see `shoal dns ls` and `shoal status`"
             )
-        reminder.say_if_due(
-            f"Still writing {', '.join(waiting)}; this goes on if you press Ctrl-C"
-        )
-        await pace.pause()
+        follower.remind(f"Still writing {', '.join(waiting)}; this goes on if you press Ctrl-C")
 
 
 async def _report(client: Client, names: Collection[str]) -> int:

@@ -1,10 +1,8 @@
 """The floating IP in `shoal ingress on` and `status`."""
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.waiting import read_progress
+from shoal.cli.client.follower import Follower
 from shoal.cli.tables import print_table
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import FLOATING_IP_REMOVE, FLOATING_IP_SET, FLOATING_IP_STATUS
 from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 from shoal.model.ingress.floating_ip import (
@@ -27,11 +25,6 @@ async def floating_status(client: Client) -> FloatingIPStatus:
         return await client.get(FLOATING_IP_STATUS.path(), FloatingIPStatus)
     except NotFound:  # a manager before 0.4
         return FloatingIPStatus()
-
-
-async def floating_progress(client: Client) -> FloatingIPStatus:
-    """Return the status after a change that is stored."""
-    return await read_progress(lambda: floating_status(client), "shoal ingress status")
 
 
 async def address_to_set(client: Client, given: str | None, node_label: str) -> str | None:
@@ -77,19 +70,17 @@ async def set_floating_ip(client: Client, address: str) -> None:
 
 async def await_holder(client: Client) -> FloatingIPStatus:
     """Wait until one node holds the floating IP, if there is one, and the others stand by."""
-    started, pace = monotonic(), Pace()
-    last, held_since = None, started
-    while (status := await floating_progress(client)).is_active:
-        waited = monotonic() - started
+    last, held_since, follower = None, 0.0, Follower("shoal ingress status")
+    while (status := await follower.poll(floating_status, client)).is_active:
+        waited = follower.waited
         if last is None or status.holders != last.holders:
-            last, held_since = status, monotonic()
+            last, held_since = status, waited
         is_starting = any(node.is_starting for node in status.nodes)
         if len(status.holders) == 1 and (not is_starting or waited >= _STANDBY_SECONDS):
-            if monotonic() - held_since >= _STEADY_SECONDS or waited >= _WAIT_SECONDS:
+            if waited - held_since >= _STEADY_SECONDS or waited >= _WAIT_SECONDS:
                 break
         elif waited >= _WAIT_SECONDS:
             raise FailedPrecondition(_failure(status))
-        await pace.pause()
     return status
 
 

@@ -3,27 +3,31 @@
 import argparse
 from typing import Any
 
-from shoal.cli.apps.remote_cluster import PatientCluster, RemoteCluster
+from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import on_interrupt
 from shoal.common.deploy_checks.ingress_switch import await_traefik
 from shoal.model.api.docker_routes import SERVICE_INSPECT, SERVICE_UPDATE
+from shoal.model.api.shoal_routes import INGRESS_STATUS
 from shoal.model.errors import FailedPrecondition
 from shoal.model.ingress.api import IngressStatus
 from shoal.model.ingress.traefik_source import AUTO, IMAGE, PROXY_SERVICE
 
 
 async def upgrade_traefik(client: Client, _: argparse.Namespace) -> int:
-    before, cluster = await RemoteCluster(client).ingress(), PatientCluster(client)
+    before = await client.get(INGRESS_STATUS.path(), IngressStatus)
     if not before.on:
         print("The ingress is off, so there is no Traefik to upgrade.")
         return 0
     _check_upgradable(before, client.url)
+    cluster = RemoteCluster(client)
     is_outdated = before.image != before.pinned_image
     if is_outdated:
         print(f"Replacing {_tag(before.image)} with {_tag(before.pinned_image)}.", flush=True)
         await _set_image(client, before.pinned_image)
     try:
-        status = await await_traefik(cluster, await cluster.ingress())
+        with on_interrupt(cluster.follower.hint):
+            status = await await_traefik(cluster, await cluster.ingress())
     except FailedPrecondition as error:
         running = _nodes(await cluster.ingress(), "running")
         if not is_outdated or _nodes(before, "running") <= running:

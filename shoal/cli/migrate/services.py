@@ -5,10 +5,10 @@ from functools import partial
 from typing import Any
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
 from shoal.cli.migrate.groups import Member
 from shoal.cli.migrate.inventory import Node, Service, Task, read, read_tasks
 from shoal.cli.migrate.progress import Phase, RawSpec, config_of, labels_of, started, stopped
-from shoal.common.aio.polling import Pace
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.defaults import Mode, is_job, longest_stop_time, mode_of
@@ -22,14 +22,14 @@ _STEADY_SECONDS = 2
 
 
 async def _update(swarm: Client, path: str, change: Callable[[RawSpec], RawSpec]) -> None:
-    pace = Pace()
+    follower = Follower()
     while True:
-        now = await swarm.get(path, dict[str, Any])
+        now = await follower.poll(swarm.get, path, dict[str, Any])
         query = {"version": str(now["Version"]["Index"])}
         try:
             await swarm.send("POST", f"{path}/update", body=change(now["Spec"]), query=query)
         except OutOfSequence:  # Swarm also updates its services
-            await pace.pause()
+            continue
         else:
             return
 
@@ -68,27 +68,25 @@ async def start(swarm: Client, member: Member, constraints: Sequence[str]) -> No
 
 async def wait(missing: Callable[[], Awaitable[str]], seconds: float) -> None:
     """Poll `missing`, which describes what is awaited, until it returns ""."""
-    begun, said, pace = monotonic(), {""}, Pace()
+    said, follower = {""}, Follower(timeout=seconds)
     while True:
         try:
-            what = await missing()
-        except Unavailable as error:  # a leader change must not roll back a migration
+            what = await follower.poll(missing)
+        except Unavailable as error:
             what = f"a response: {error}"
         if not what:
             return
-        if monotonic() - begun > seconds:
+        if follower.is_late:
             raise Unavailable(f"timed out waiting for {printable(what)}")
-        if monotonic() - begun > _QUIET_SECONDS and what not in said:
+        if follower.waited > _QUIET_SECONDS and what not in said:
             print(f"Waiting for {printable(what)}", flush=True)
             said.add(what)
-        await pace.pause()
 
 
 async def wait_until_running(client: Client, members: Sequence[Member], seconds: float) -> None:
     """Wait until as many tasks are running and healthy as before the move."""
-    ids = {
-        service.name: service.id for service in await read(client, "/services", list[Service])
-    }
+    listed = await Follower().ask(read, client, "/services", list[Service])
+    ids = {service.name: service.id for service in listed}
     since = dict[str, float]()
 
     def is_steady(task: Task) -> bool:

@@ -8,6 +8,7 @@ from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import host_info
 from shoal.cli.cluster.architectures import architecture_warnings
 from shoal.cli.cluster.checks import check_hosts, same_machines
@@ -25,8 +26,7 @@ from shoal.cli.node.replacement import (
     take_places,
 )
 from shoal.cli.subcommands import Subcommands
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import SystemClock, monotonic
+from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshStatus
 from shoal.model.api.shoal_routes import MESH_STATUS
@@ -120,11 +120,8 @@ async def _add(cluster: Client, arguments: argparse.Namespace) -> int:
         await enrollment.progress.on_each(recruits, join)
         await take_places(cluster, cluster_id, replacements, enrollment.progress)
     _report(recruits, replacements, nodes, arguments.role)
-    for warning in architecture_warnings(await list_nodes(cluster), earlier=nodes):
-        print(warning, file=sys.stderr)
-    await advise_on_managers(cluster)
-    if has_mesh:
-        await _warn_of_single_relays(cluster, {recruit.facts.hostname for recruit in new})
+    added = {recruit.facts.hostname for recruit in new}
+    await _warn_of_layout(cluster, nodes, added, has_mesh=has_mesh)
     return 0
 
 
@@ -161,18 +158,22 @@ def _report(
     sys.stdout.flush()
 
 
-async def _warn_of_single_relays(cluster: Client, new: Set[str]) -> None:
-    """New hosts find their paths one by one, so each has a single relay at first."""
-    deadline, pace = monotonic() + _SETTLE_SECONDS, Pace()
+async def _warn_of_layout(
+    cluster: Client, earlier: Mapping[str, Node], new: Set[str], *, has_mesh: bool
+) -> None:
+    for warning in architecture_warnings(await Follower().ask(list_nodes, cluster), earlier):
+        print(warning, file=sys.stderr)
+    await advise_on_managers(cluster)
+    if not has_mesh:
+        return
+    # New hosts find their paths one by one, so each has a single relay at first.
+    follower = Follower(timeout=_SETTLE_SECONDS)
     with suppress(Unavailable):  # the nodes were added; `shoal cluster status` has this too
         while True:
-            findings = [
-                finding
-                for finding in diagnose_mesh(await cluster.get(MESH_STATUS.path(), MeshStatus))
-                if finding.kind in (FindingKind.SINGLE_RELAY, FindingKind.QUORUM_RELAY)
-            ]
-            if not findings or not new or monotonic() > deadline:
+            status = await follower.poll(cluster.get, MESH_STATUS.path(), MeshStatus)
+            kinds = FindingKind.SINGLE_RELAY, FindingKind.QUORUM_RELAY
+            findings = [finding for finding in diagnose_mesh(status) if finding.kind in kinds]
+            if not findings or not new or follower.is_late:
                 break
-            await pace.pause()
         for finding in findings:
             print(printable(f"warning: {finding.summary}. {finding.remedy}."), file=sys.stderr)

@@ -7,6 +7,7 @@ from functools import partial
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.node.drain_wait import DrainWait, stop_seconds
@@ -80,7 +81,7 @@ async def _drain(client: Client, arguments: argparse.Namespace) -> int:
     print(f"Draining {arguments.node}.", flush=True)
     if waits:
         if (seconds := arguments.timeout) is None:
-            seconds = _WAIT_SECONDS + await stop_seconds(client, {node.id})
+            seconds = _WAIT_SECONDS + await Follower().ask(stop_seconds, client, {node.id})
         await moves.wait(seconds)
         rest = ""
         if forecast.staying:

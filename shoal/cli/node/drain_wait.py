@@ -6,9 +6,8 @@ from datetime import datetime
 from typing import NamedTuple
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, ObjectVersion, inspect_node
-from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes
 from shoal.model.defaults import grace_periods_to_stop
@@ -108,7 +107,7 @@ class DrainWait:
         self._names: dict[str, str] = {}
         self._slots: set[_Slot] = set()
         self._left_earlier: set[_Slot] = set()
-        self._began = monotonic()
+        self._follower = Follower()
 
     async def note_tasks(self) -> None:
         """Note the slots that are on the node, or have left it and do not run yet."""
@@ -121,23 +120,22 @@ class DrainWait:
 
     async def wait(self, seconds: float) -> None:
         """Return once the tasks run elsewhere. Raise if some cannot, or after `seconds`."""
-        self._began, shown, pace = monotonic(), set[str](), Pace()
+        self._follower, shown = Follower("shoal ps", timeout=seconds), set[str]()
         while True:
             try:
-                delays = await self._delays()
+                delays = await self._follower.poll(self._delays)
             except Unavailable as error:
                 delays = [_Delay("the cluster", str(error))]
             if not delays:
                 return
             if all(delay.is_stuck for delay in delays):
                 raise FailedPrecondition(self._failure("some tasks cannot move", delays))
-            if monotonic() - self._began >= seconds:
+            if self._follower.is_late:
                 what = f"after {go_duration(seconds)}, some tasks do not run elsewhere"
                 raise Unavailable(self._failure(what, delays))
             if new := sorted({delay.service for delay in delays if not delay.is_stuck} - shown):
                 print(printable(f"Waiting for {', '.join(new)}."), flush=True)
                 shown.update(new)
-            await pace.pause()
 
     def _failure(self, what: str, delays: Sequence[_Delay]) -> str:
         lines = sorted({printable(f"{delay.service}: {delay.reason}") for delay in delays})
@@ -186,7 +184,7 @@ class DrainWait:
             yield _Delay(name, f"its task has not stopped on {self._node.name}")
         for task in coming:
             has_no_node = task.status.state == "pending" and bool(task.status.err)
-            is_overdue = monotonic() - self._began >= _PENDING_SECONDS
+            is_overdue = self._follower.waited >= _PENDING_SECONDS
             is_hopeless = name in self._unplaced or (slot in self._left_earlier and is_overdue)
             errors = (t.status.err for t in reversed(tasks) if t.node_id != self._node.id)
             reason = next(filter(None, errors), f"its new task is {task.status.state}")

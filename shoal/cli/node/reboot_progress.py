@@ -1,24 +1,25 @@
 """Follows a rolling reboot, also while the manager that the command talks to is off."""
 
-import asyncio
 import sys
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
+from functools import partial
 
 from shoal.cli.client.api import Client
+from shoal.cli.client.follower import Follower
+from shoal.cli.client.waiting import answer_within
 from shoal.common.aio.polling import Pace
-from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.reboots import RebootQueue, RebootRow, RebootStatus
 from shoal.model.api.shoal_routes import REBOOT_STATUS
-from shoal.model.errors import ClusterError, FailedPrecondition
+from shoal.model.errors import ClusterError, FailedPrecondition, Unavailable
 from shoal.model.formats.wording import counted
 from shoal.model.reboots import ENDED_PHASES, QueueState, RebootPhase
 
 SILENCE_SECONDS = 20 * 60
 """Longer than the leader waits for a node, so that its verdict comes first."""
 _ANSWER_SECONDS = 15
-_STATUS = "`shoal node reboot --status`"
+_STATUS = "shoal node reboot --status"
 _WORDS: dict[str, str] = {
     RebootPhase.MOVING: "moving its tasks",
     RebootPhase.REBOOTING: "rebooting",
@@ -35,6 +36,11 @@ def has_order(node: RebootRow) -> bool:
     return node.phase == RebootPhase.REBOOTING
 
 
+def _announce_outage(reason: str) -> None:
+    cause = printable(reason.partition("\n")[0])
+    print(f"Waiting for a manager to respond ({cause}).", file=sys.stderr, flush=True)
+
+
 class RebootProgress:
     """Prints each node's phases, and what the queue waits for."""
 
@@ -42,59 +48,46 @@ class RebootProgress:
         self._queue = queue
         self._phases: dict[str, str] = {}
         self._waits: set[tuple[str, str, str]] = set()
-        self._heard_at = monotonic()
-        self._is_cut_off = False
+        self._client: Client | None = None
+        self._connection = AsyncExitStack()
 
     async def follow(self, client: Client, reconnect: Connect) -> None:
         """Return once all nodes are back; otherwise raise."""
-        if not await self._outlast_outages(client, reconnect):
+        self._client, read = client, partial(self._read, reconnect)
+        pace = partial(Pace, longest=1.0)  # some phases are short
+        follower = Follower(_STATUS, pace=pace, announce=_announce_outage)
+        gone = FailedPrecondition(
+            f"the cluster no longer has this reboot, so its result is unknown: see `{_STATUS}`"
+        )
+        try:
+            while (queue := self._queue).state == QueueState.RUNNING:
+                left = (queue.deadline or queue.updated_at) - queue.updated_at
+                is_away = any(map(has_order, queue.nodes))  # `left` has its grace periods
+                follower.patience = max(SILENCE_SECONDS, left.total_seconds() * is_away)
+                self._queue = await follower.poll_same(queue, read, gone)
+                self._print_changes()
+        except Unavailable as error:
             raise FailedPrecondition(
-                "the cluster no longer has this reboot, so its result is unknown:"
-                f" see {_STATUS}"
-            )
+                f"no manager has responded for {follower.patience // 60:.0f} minutes:"
+                f" {error.__cause__}\n  Check their consoles. Once one is back, `{_STATUS}`"
+                " shows the result."
+            ) from error
+        finally:
+            await self._connection.aclose()
         self._conclude()
 
-    async def _outlast_outages(self, client: Client | None, reconnect: Connect) -> bool:
-        pace = Pace()
-        while True:
-            try:
-                async with nullcontext(client) if client else reconnect() as connected:
-                    return await self._poll(connected)
-            except (ClusterError, TimeoutError) as error:
-                if not self._is_cut_off:  # a new outage
-                    pace = Pace(longest=2.0)
-                self._note_silence(str(error) or f"no response for {_ANSWER_SECONDS} s")
-            client = None
-            await pace.pause()
-
-    async def _poll(self, client: Client) -> bool:
-        """Follow the queue to its end; return False if another one has taken its place."""
-        pace = Pace(longest=1.0)  # some phases are short
-        while self._queue.state == QueueState.RUNNING:
-            await pace.pause()
-            async with asyncio.timeout(_ANSWER_SECONDS):
-                queue = (await client.get(REBOOT_STATUS.path(), RebootStatus)).queue
-            self._heard_at, self._is_cut_off = monotonic(), False
-            if queue is None or queue.id != self._queue.id:
-                return False
-            self._queue = queue
-            self._print_changes()
-        return True
-
-    def _note_silence(self, reason: str) -> None:
-        queue = self._queue
-        left = (queue.deadline or queue.updated_at) - queue.updated_at  # with grace periods
-        is_away = any(map(has_order, queue.nodes))
-        seconds = max(SILENCE_SECONDS, left.total_seconds() if is_away else 0)
-        if monotonic() - self._heard_at > seconds:
-            raise FailedPrecondition(
-                f"no manager has responded for {seconds // 60:.0f} minutes: {reason}\n"
-                f"  Check their consoles. Once one is back, {_STATUS} shows the result."
-            )
-        if not self._is_cut_off:
-            self._is_cut_off = True
-            cause = printable(reason.partition("\n")[0])
-            print(f"Waiting for a manager to respond ({cause}).", file=sys.stderr, flush=True)
+    async def _read(self, reconnect: Connect) -> RebootQueue | None:
+        """After any failure, connect anew: the manager may be the node that reboots."""
+        last, self._client = self._client, None
+        try:
+            async with self._connection as connection:
+                client = last or await connection.enter_async_context(reconnect())
+                async with answer_within(client.url, _ANSWER_SECONDS):
+                    status = await client.get(REBOOT_STATUS.path(), RebootStatus)
+                self._client, self._connection = client, connection.pop_all()
+        except ClusterError as error:
+            raise Unavailable(str(error)) from error
+        return status.queue
 
     def _print_changes(self) -> None:
         queue = self._queue

@@ -10,9 +10,10 @@ import msgspec
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.follower import RUN_AGAIN, Follower, on_interrupt, wait_while, write_rest
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
-from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology, wait_while
+from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
@@ -68,7 +69,8 @@ async def _remove(client: Client, arguments: argparse.Namespace) -> int:
         await _drain(cluster, nodes, waits=not arguments.force)
         for node in nodes:
             path = docker_routes.NODE_REMOVE.path(id=node.id)
-            await cluster.send("DELETE", path, query={"force": "1"})
+            remove = partial(cluster.send, "DELETE", path, query={"force": "1"})
+            await write_rest(remove, f"{node.name} is drained, but may not be removed")
             update_cluster(cluster_id, partial(forget_node, node.id))
             print(f"Removed {node.name}. Its volumes and images stay on its disk.", flush=True)
         if any(node.is_manager for node in nodes):
@@ -183,11 +185,11 @@ async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None
     """Wait for the tasks to stop, and for their replacements, which may pull from the nodes."""
     tasks_path, ids = docker_routes.TASK_LIST.path(), [node.id for node in nodes]
     query = {"filters": msgspec.json.encode({"node": ids}).decode()}
-    tasks = await cluster.get(tasks_path, list[_Task], query=query)
+    tasks = await Follower().ask(cluster.get, tasks_path, list[_Task], query=query)
     services = {task.service_id for task in tasks if task.status.state in _ALIVE} - {""}
     for node in nodes:
         print(f"Draining {node.name}.", flush=True)
-        await set_availability(cluster, node.id, Availability.DRAIN)
+        await Follower().ask(set_availability, cluster, node.id, Availability.DRAIN)
 
     async def obstacle() -> str:
         ready = {node_id for node_id in ids if (await inspect_node(cluster, node_id)).is_ready}
@@ -202,7 +204,9 @@ async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None
 
     if waits:
         remedy = "See `shoal ps`. The nodes stay drained; --force removes them without waiting."
-        await wait_while(obstacle, _DRAIN_SECONDS + await stop_seconds(cluster, ids), remedy)
+        seconds = _DRAIN_SECONDS + await Follower().ask(stop_seconds, cluster, ids)
+        with on_interrupt(RUN_AGAIN):
+            await wait_while(obstacle, seconds, remedy)
 
 
 def forget_node(node_id: str, saved: SavedCluster) -> None:

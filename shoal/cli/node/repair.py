@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, connect_as_asked, run_command
+from shoal.cli.client.follower import Follower, wait_while
 from shoal.cli.client.host_info import SwarmState, swarm_state
 from shoal.cli.client.remote_host import RemoteHost, open_hosts
 from shoal.cli.client.saved_clusters import (
@@ -33,7 +34,7 @@ from shoal.cli.cluster.host_options import (
     endpoints_of_hosts,
     with_ssh_address,
 )
-from shoal.cli.cluster.nodes import inspect_node, mesh_topology, wait_while
+from shoal.cli.cluster.nodes import inspect_node, mesh_topology
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
 from shoal.cli.subcommands import Subcommands
 from shoal.common.error_text import printable
@@ -313,7 +314,7 @@ async def _await_quorum(cluster: Client, peers: Sequence[MeshPeer]) -> None:
         return
     await wait_while(obstacle, _QUORUM_SECONDS, _NAME_ALL)
     print("The managers have a quorum again, and the cluster has stored the new endpoints.")
-    mesh = await cluster.get(shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
+    mesh = await Follower().ask(cluster.get, shoal_routes.MESH_HOST_STATUS.path(), HostMesh)
     silent = {p.peer for p in mesh.paths if p.kind == "none"} - {p.address for p in peers}
     if names := [p.name for p in mesh.membership.topology.peers if p.address in silent]:
         print(

@@ -12,7 +12,7 @@ import pytest
 
 from shoal.cli.backup import command as backup
 from shoal.cli.client.api import Client
-from shoal.cli.client.waiting import write_rest
+from shoal.cli.client.follower import write_rest
 from shoal.cli.ingress import dns, floating_ip
 from shoal.common.aio.polling import Pace
 from shoal.model.api import shoal_routes

@@ -1,0 +1,689 @@
+"""The table of the commands that wait, each with what a manager answers while it works."""
+
+from collections.abc import Awaitable, Callable, Mapping
+from pathlib import Path
+from types import SimpleNamespace
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from shoal.cli.apps import exec as exec_command
+from shoal.cli.apps.display import PlainDisplay
+from shoal.cli.backup import after_restore, restore_mesh
+from shoal.cli.backup.host_volume import wait_for_reboots
+from shoal.cli.client.api import Client
+from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
+from shoal.cli.cluster import create, enrollment, lost_quorum, recreation, upgrade
+from shoal.cli.cluster.from_backup import Backup
+from shoal.cli.cluster.progress import HostProgress
+from shoal.cli.migrate import inventory, services
+from shoal.cli.migrate.groups import Member
+from shoal.cli.migrate.progress import Phase, Progress
+from shoal.cli.node import add, repair
+from shoal.model.access.api import Invitation
+from shoal.model.api import docker_routes as docker
+from shoal.model.api import git_routes as git
+from shoal.model.api import shoal_routes as api
+from shoal.model.api.apps import (
+    API_VERSION,
+    ApiVersions,
+    AppStatus,
+    DeployEvent,
+    ServiceStatus,
+    Verdict,
+)
+from shoal.model.api.definition_restore import DefinitionDeploy, DefinitionRestorePlan
+from shoal.model.api.dns import AddedNames, DnsStatus, NameStatus, ZoneStatus
+from shoal.model.api.domains import DnsCheck, DnsState, DomainList, DomainSource, DomainStatus
+from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
+from shoal.model.api.hosts import HostForecast, Inventory
+from shoal.model.api.mesh import HostMesh, MeshMembership, MeshPath, MeshStatus
+from shoal.model.api.packages import HostPackages
+from shoal.model.api.reboots import (
+    PlannedReboot,
+    RebootPlan,
+    RebootQueue,
+    RebootRow,
+    RebootStatus,
+)
+from shoal.model.api.replicated_volumes import (
+    CopyState,
+    CopyStatus,
+    ReplicatedVolumeStatus,
+    VolumeChange,
+    VolumeState,
+)
+from shoal.model.api.route import Route
+from shoal.model.api.volume_backups import (
+    BackupState,
+    PlannedVolume,
+    RestorePlan,
+    RestoreState,
+    RestoreStatus,
+    RestoreTest,
+    VolumeBackup,
+    VolumeBackupStatus,
+)
+from shoal.model.api.volume_transfer import (
+    HoldRequest,
+    HoldStatus,
+    RestoreTarget,
+    VolumePlace,
+    VolumeUse,
+)
+from shoal.model.apps.records import Commit
+from shoal.model.backup import BackupStatus
+from shoal.model.ingress.api import IngressHost, IngressStatus
+from shoal.model.ingress.certificates import CertificateState, CertificateStatus
+from shoal.model.ingress.floating_ip import FloatingIPStatus
+from shoal.model.mesh import MeshPeer, MeshTopology
+from shoal.model.recreation import (
+    LaterApps,
+    LaterDefinition,
+    LostDataRestore,
+    Origin,
+    RecreatedService,
+    RecreationStatus,
+)
+from shoal.model.releases import Format, MemberFormat, NodeRelease, UpgradeStatus
+from shoal.model.spec.cluster import NAME_LABEL
+from shoal.model.take_over import TakeOverStatus
+from tests.builders import START, make_spec
+from tests.unit.shoal.cli.following.scripted_manager import Lines
+
+
+class Row(NamedTuple):
+    """A command, and what it prints once it has worked.
+
+    Attributes:
+        begins: its first write. Before that, an election may fail it. None: it is past that.
+        steps: for a command that works over ssh, its steps that wait for the cluster.
+        election: the seconds without a leader; longer than the command's own deadline, if it
+            has one that an outage must not use up.
+    """
+
+    command: str
+    begins: Route | None
+    script: Mapping[Route, object]
+    says: str = ""
+    steps: Callable[[Client], Awaitable[object]] | None = None
+    election: float = 25
+
+
+def _node(name: str, role: str = "worker", *, is_member: bool = False, **spec: str) -> dict:
+    return {
+        "ID": name,
+        "Spec": {"Role": role, **spec},
+        "Description": {"Hostname": name},
+        "Status": {"State": "ready"},
+        "ManagerStatus": {"Reachability": "reachable"} if is_member else None,
+    }
+
+
+def _task(state: str, node: str = "w1", desired: str = "running") -> dict:
+    status = {"State": state, "Timestamp": START, "ContainerStatus": {"ContainerID": "c"}}
+    place = {"ID": node, "ServiceID": "s", "Slot": 1, "NodeID": node, "CreatedAt": START}
+    return {**place, "DesiredState": desired, "Status": status}
+
+
+def _info(cluster: str = "c", **swarm: object) -> dict:
+    own = {"NodeID": "m1", "ControlAvailable": True, "Cluster": {"ID": cluster}}
+    return {"Name": "m1", "Swarm": own | swarm}
+
+
+M1, W1 = _node("m1", "manager", is_member=True), _node("w1")
+PROMOTED = _node("w1", "manager", is_member=True)
+DEMOTING = _node("w1", is_member=True)
+DRAINED = _node("w1", Availability="drain")
+MOVED = [_task("shutdown", desired="shutdown"), _task("running", "w2")]
+SERVICE = {"ID": "s", "Version": {"Index": 1}, "Spec": make_spec()}
+WEB = ServiceStatus(name="web", id="s", image="web", state="running")
+SHOP = AppStatus(name="shop", version=2, services=(WEB,))
+ASLEEP = replace(SHOP, services=(replace(WEB, state="asleep"),))
+VERDICT = Verdict(succeeded=True, changed=True, summary="Done", status=SHOP, is_verified=True)
+ROLLOUT = Lines([DeployEvent(notice="begun", is_stored=True), DeployEvent(verdict=VERDICT)])
+UNVERIFIED = Lines([ROLLOUT[0], DeployEvent(verdict=replace(VERDICT, is_verified=False))])
+ANY_COMMAND = {
+    api.API_VERSIONS: ApiVersions(versions=(API_VERSION,), release=""),
+    api.APP_INSPECT: SHOP,
+    api.APP_LIST: [SHOP],
+    api.APP_HISTORY: [],
+    api.CANARY_LIST: [],
+    api.SETTINGS_LIST: {},
+    api.SETTINGS_REVEAL: {},
+    api.APP_NOTE_FAILED_DEPLOY: {},
+    api.DOMAIN_LIST: DomainList(),
+    api.FLOATING_IP_STATUS: FloatingIPStatus(),
+    api.REPLICATED_VOLUME_LIST: [],
+    docker.INFO: _info(),
+    docker.SWARM_INSPECT: {"Version": {}, "Spec": {"Labels": {NAME_LABEL: "prod"}}},
+    docker.NODE_LIST: [M1, W1],
+    docker.NODE_INSPECT: W1,
+    docker.SERVICE_LIST: [SERVICE],
+    docker.SERVICE_INSPECT: SERVICE,
+}
+
+
+def _rollout(command: str, route: Route, events: Lines = ROLLOUT) -> Row:
+    return Row(command, route, {route: events}, "Done")
+
+
+async def _wake(client: Client) -> None:
+    assert await exec_command._find_container(client, "shop/web") == "c"
+
+
+QUEUED = BranchStatus(branch="main", app="shop", state="queued", commit=Commit(id="a" * 40))
+SOURCE = SourceStatus(app="shop", url="git@git.test:shop.git", branch="main", head=QUEUED)
+LOG = Lines([LogEvent(lines=("one",)), LogEvent(status=replace(QUEUED, state="deployed"))])
+GIT = dict.fromkeys((git.SOURCE_STATUS, git.SOURCE_SET, git.SOURCE_SYNC), SOURCE)
+APPS = [
+    _rollout("deploy --name shop", api.APP_DEPLOY),
+    _rollout("rollback shop", api.APP_ROLLBACK, UNVERIFIED),
+    _rollout("promote shop", api.CANARY_PROMOTE),
+    _rollout("abort shop", api.CANARY_ABORT),
+    _rollout("scale shop/web=2", api.APP_SCALE),
+    _rollout("app stop shop", api.APP_STOP),
+    _rollout("app start shop", api.APP_START),
+    _rollout("app restart shop", api.APP_RESTART),
+    _rollout("env set --app shop A=1", api.VARIABLES_CHANGE),
+    _rollout("secret rm --app shop key", api.SECRETS_CHANGE),
+    _rollout("domain add --app shop shop.example.com", api.DOMAIN_CHANGE),
+    Row("git sync shop", git.SOURCE_SYNC, GIT | {git.SOURCE_LOG: LOG}, "shop runs"),
+    Row(f"git add shop {SOURCE.url}", git.SOURCE_SET, GIT | {git.SOURCE_LOG: LOG}, "shop runs"),
+    Row("git logs shop --follow", git.SOURCE_LOG, {git.SOURCE_LOG: LOG}, "deployed"),
+    Row(
+        "exec shop/web",
+        api.APP_START,
+        {
+            api.APP_INSPECT: ASLEEP,
+            api.APP_START: ROLLOUT,
+            docker.TASK_LIST: ([_task("starting")], [_task("running")]),
+        },
+        steps=_wake,
+    ),
+]
+
+
+DUE = BackupStatus(is_due=True, due_at=START)
+VOLUME = VolumeBackup(app="shop", volume="data", node="w1", state=BackupState.OK)
+
+
+def _backups(*changes: dict) -> tuple[VolumeBackupStatus, ...]:
+    volumes = (replace(VOLUME, **change) for change in changes)
+    return tuple(VolumeBackupStatus(now=START, volumes=(volume,)) for volume in volumes)
+
+
+def _restore(*states: str) -> tuple[RestoreStatus, ...]:
+    begun = RestoreStatus(id="r", app="shop", state=RestoreState.RUNNING, started_at=START)
+    return tuple(replace(begun, state=RestoreState(state)) for state in states)
+
+
+SCHEDULE = {
+    api.BACKUP_RUN: DUE,
+    api.BACKUP_SCHEDULE_CHANGE: {"Status": DUE},
+    api.BACKUP_STATUS: (DUE, DUE, BackupStatus(last_at=START)),
+    api.VOLUME_BACKUPS_SELECT: _backups({})[0],
+    api.VOLUME_BACKUPS_STATUS: _backups({})[0],
+}
+PLANNED = PlannedVolume(
+    source="data", volume="data", node="w1", snapshot="a", taken_at=START, method="files"
+)
+BACKUPS = [
+    Row("backup now", api.BACKUP_RUN, SCHEDULE, "by hand"),
+    Row("backup schedule --volumes", api.VOLUME_BACKUPS_SELECT, SCHEDULE, "by hand"),
+    Row("backup schedule @daily --volumes", api.BACKUP_SCHEDULE_CHANGE, SCHEDULE, "by hand"),
+    Row(
+        "app backup shop",
+        api.APP_BACKUP_CREATE,
+        {api.APP_BACKUP_CREATE: {}, api.APP_BACKUP_STATUS: _backups({"is_busy": True}, {})},
+        "data",
+    ),
+    Row(
+        "app test-restore shop",
+        api.APP_RESTORE_TEST,
+        {
+            api.APP_RESTORE_TEST: {},
+            api.APP_BACKUP_STATUS: _backups(
+                {"restore_test": RestoreTest(is_requested=True)},
+                {"restore_test": RestoreTest(result="passed")},
+            ),
+        },
+        "passed",
+    ),
+    Row(
+        "app restore shop --yes",
+        api.APP_RESTORE,
+        {
+            api.APP_RESTORE_PLAN: RestorePlan(app="shop", from_app="shop", volumes=(PLANNED,)),
+            api.APP_RESTORE: _restore("running"),
+            api.APP_RESTORE_STATUS: _restore("running", "done"),
+        },
+        "Restored shop",
+    ),
+    Row(
+        "app restore shop --deploy --yes",
+        api.DEFINITION_RESTORE_VOLUMES,
+        {
+            api.DEFINITION_RESTORE_PLAN: DefinitionRestorePlan(
+                app="shop", cluster="c", definition="d", volumes=(PLANNED,)
+            ),
+            api.DEFINITION_RESTORE_VOLUMES: _restore("running"),
+            api.APP_RESTORE_STATUS: _restore("running", "waiting", "running", "done"),
+            api.DEFINITION_RESTORE_DEPLOY: DefinitionDeploy(version=1),
+            api.DEFINITION_RESTORE_FOLLOW: ROLLOUT,
+        },
+        "Restored shop",
+    ),
+]
+
+
+def _places(node: str) -> tuple[list[VolumePlace], ...]:
+    waiting = VolumePlace(node_id=node, hostname=node, is_claimed=True, waiting=("web",))
+    return *[[waiting]] * 4, [replace(waiting, waiting=())]
+
+
+def _held(node: str) -> dict[Route, object]:
+    hold = HoldStatus(id="h", stopped=False)
+    return {
+        api.VOLUME_STATUS: VolumeUse(exists=True),
+        api.VOLUME_PLACES: _places(node),
+        api.VOLUME_RESTORE_TARGET: RestoreTarget(node_id=node, hostname=node),
+        api.HOLD_CREATE: hold,
+        api.HOLD_RENEW: (hold, replace(hold, stopped=True)),
+        **dict.fromkeys((api.HOLD_COPY, api.HOLD_FINISH, api.HOLD_RELEASE), "done"),
+        **dict.fromkeys((api.VOLUME_BACKUP, api.VOLUME_RESTORE, api.VOLUME_USE), "done"),
+    }
+
+
+COPY = CopyStatus(node="w1", hostname="w1", state=CopyState.PRIMARY)
+REPLICATED = ReplicatedVolumeStatus(name="data", state=VolumeState.OK, copies=(COPY,))
+MOVING = replace(REPLICATED, state=VolumeState.MOVING, is_busy=True)
+
+
+def _replicated(command: str, route: Route, says: str) -> Row:
+    script = {
+        route: VolumeChange(volumes=("data",), node="w1"),
+        api.REPLICATED_VOLUME_LIST: (*[[MOVING]] * 3, [REPLICATED]),
+        api.HOLD_CREATE: HoldStatus(id="", stopped=False),
+        api.VOLUME_PLACES: _places("w1"),
+    }
+    return Row(command, route, script, says)
+
+
+MOVE = _held("w1") | {docker.NODE_INSPECT: (M1, W1)}
+VOLUMES = [
+    Row("volume move data --node m1 --to w1 --keep", api.HOLD_CREATE, MOVE, "Moved data"),
+    Row("volume use data --node w1", api.HOLD_CREATE, _held("w1"), "Services now use"),
+    Row("volume backup data data.backup --stop", api.HOLD_CREATE, _held("w1")),
+    Row("volume restore data saved.backup", api.HOLD_CREATE, _held("w1"), "Restored volume"),
+    _replicated("volume replicate data", api.REPLICATED_VOLUME_CONVERT, "is replicated on w1"),
+    _replicated("volume move data --to w1", api.REPLICATED_VOLUME_MOVE, "Moved data"),
+    _replicated("volume promote data --node w1 -y", api.REPLICATED_VOLUME_PROMOTE, "now use"),
+    Row(
+        "volume move (after a reboot)",
+        None,
+        {
+            api.HOLD_CREATE: tuple(
+                HoldStatus(id="", stopped=False, waits_for=w) for w in ("w1", "w1", "")
+            )
+        },
+        steps=lambda client: wait_for_reboots(client, HoldRequest(volumes=("data",))),
+        election=200,
+    ),
+]
+
+
+def _ingress(*states: str) -> tuple[IngressStatus, ...]:
+    hosts = (IngressHost(name="m1", address="192.0.2.1", state=state) for state in states)
+    return tuple(IngressStatus(on=True, hosts=(host,), pinned_image="new") for host in hosts)
+
+
+def _zone(*states: str) -> tuple[DnsStatus, ...]:
+    names = ((NameStatus(name="a.example.com", state=s),) if s else () for s in states)
+    zones = (ZoneStatus(name="example.com", provider="rfc2136", names=each) for each in names)
+    return tuple(DnsStatus(zones=(zone,)) for zone in zones)
+
+
+def _dns(command: str, route: Route, answer: object, last: str, says: str) -> Row:
+    script = {route: answer, api.DNS_STATUS: _zone(*["pending"] * 3, last)}
+    return Row(command, route, script, says, election=200)
+
+
+TRAEFIK = {api.INGRESS_STATUS: _ingress("starting", "starting", "running")}
+FLOATING = FloatingIPStatus(address="192.0.2.50", is_active=True)
+CERTIFICATE = CertificateStatus(name="a.example.com", state=CertificateState.PENDING)
+DOMAIN = DomainStatus(
+    name="a.example.com", url="", source=DomainSource.DASHBOARD, dns=DnsCheck(state=DnsState.OK)
+)
+PENDING = _zone("pending")[0]
+INGRESS = [
+    Row(
+        "ingress on",
+        api.INGRESS_ENABLE,
+        TRAEFIK | {api.INGRESS_ENABLE: _ingress("starting")},
+        "The ingress is on",
+    ),
+    Row(
+        "ingress on --floating-ip 192.0.2.50",
+        api.INGRESS_ENABLE,
+        {
+            **TRAEFIK,
+            api.INGRESS_ENABLE: _ingress("starting"),
+            api.FLOATING_IP_SET: FLOATING,
+            api.FLOATING_IP_STATUS: (FLOATING, FLOATING, replace(FLOATING, holders=("m1",))),
+        },
+        "is held by m1",
+    ),
+    Row(
+        "ingress upgrade",
+        docker.SERVICE_UPDATE,
+        TRAEFIK | {docker.SERVICE_UPDATE: {}},
+        "The ingress's image is",
+    ),
+    Row(
+        "dashboard --domain a.example.com --no-open",
+        api.DASHBOARD_DOMAIN_SET,
+        {
+            **TRAEFIK,
+            api.DASHBOARD_DOMAIN_SET: DomainList(domains=(DOMAIN,)),
+            api.CERTIFICATE_LIST: (
+                [CERTIFICATE],
+                [replace(CERTIFICATE, state=CertificateState.READY)],
+            ),
+            api.DASHBOARD_ENABLE: Invitation(
+                code="c", fingerprint="", addresses=("a",), port=1
+            ),
+        },
+        "This sign-in link",
+    ),
+    _dns(
+        "dns add a.example.com",
+        api.DNS_ADD,
+        AddedNames(names=("a.example.com",)),
+        "published",
+        "points to",
+    ),
+    _dns("dns rm a.example.com", api.DNS_REMOVE, {}, "", "Removed a.example.com"),
+    _dns("dns resume", api.DNS_RESUME, PENDING, "published", "points to"),
+    _dns(
+        "dns connect example.com --provider rfc2136 --server ns --key-file compose.yaml",
+        api.DNS_CONNECT,
+        PENDING,
+        "published",
+        "points to",
+    ),
+]
+
+
+def _queue(phase: str, state: str = "running") -> RebootStatus:
+    queue = RebootQueue(
+        id="q",
+        state=state,
+        selection="all",
+        is_scheduled=False,
+        nodes=(RebootRow(id="w1", name="w1", phase=phase),),
+        message="",
+        started_at=START,
+        updated_at=START,
+        deadline=None,
+    )
+    return RebootStatus(queue=queue)
+
+
+def _formats(own: int) -> UpgradeStatus:
+    member = MemberFormat(version="", current=Format(state=own), newest=Format(state=2))
+    node = NodeRelease(id="m1", hostname="m1", is_manager=True, version="1", member=member)
+    return UpgradeStatus(nodes=(node,), format=Format(state=2))
+
+
+DRAIN = {
+    api.NODE_FORECAST: HostForecast(services=(), loses_quorum=False, notices=()),
+    api.NODE_SET_AVAILABILITY: {},
+    docker.NODE_INSPECT: DRAINED,
+    docker.TASK_LIST: (*[[_task("running")]] * 5, MOVED),
+}
+ROLE = {docker.NODE_UPDATE: {}}
+TOPOLOGY = MeshTopology(subnet="10.0.0.0/24")
+NODES = [
+    Row("node drain w1 --wait", api.NODE_SET_AVAILABILITY, DRAIN, "Drained w1"),
+    Row(
+        "node rm w1 --yes",
+        api.NODE_SET_AVAILABILITY,
+        DRAIN
+        | {
+            api.INVENTORY: Inventory(items=()),
+            api.MESH_TOPOLOGY: TOPOLOGY,
+            docker.NODE_REMOVE: {},
+        },
+        "Removed w1",
+    ),
+    Row(
+        "node promote w1",
+        docker.NODE_UPDATE,
+        ROLE | {docker.NODE_INSPECT: (W1, W1, _node("w1", "manager"), PROMOTED)},
+        "w1 is a manager",
+    ),
+    Row(
+        "node demote w1",
+        docker.NODE_UPDATE,
+        ROLE | {docker.NODE_INSPECT: (PROMOTED, PROMOTED, DEMOTING, W1)},
+        "w1 is a worker",
+    ),
+    Row(
+        "node reboot w1",
+        api.REBOOT_START,
+        {
+            api.REBOOT_PLAN: RebootPlan(
+                nodes=(PlannedReboot(id="w1", name="w1", role="worker"),), managers=3
+            ),
+            api.REBOOT_START: _queue("queued"),
+            api.REBOOT_STATUS: (_queue("rebooting"), _queue("done", "finished")),
+        },
+        "Rebooted 1 node",
+        election=100,
+    ),
+    Row(
+        "upgrade finish",
+        api.UPGRADE_FINISH,
+        {api.UPGRADE_FINISH: _formats(1), api.UPGRADE_STATUS: (_formats(1), _formats(2))},
+        "The cluster has format",
+    ),
+]
+
+PEER = MeshPeer(address="10.0.0.1", public_key="k", is_manager=True)
+MEMBERSHIP = MeshMembership(address=PEER.address, topology=replace(TOPOLOGY, peers=(PEER,)))
+MESH = HostMesh(membership=MEMBERSHIP, public_key="k", device="wg")
+REACHED = replace(MESH, paths=(MeshPath(peer=PEER.address, kind="direct"),))
+NO_QUORUM = _info("", Error="no leader")
+
+
+def _host(client: Client) -> SimpleNamespace:
+    """Stand in for a recruit, a target of an upgrade or a survivor, on which root logs in."""
+
+    async def attempt(*_: object, **__: object) -> SimpleNamespace:
+        return SimpleNamespace(status=1)
+
+    ssh = SimpleNamespace(url="ssh://m1", path="")
+    return SimpleNamespace(
+        name="m1",
+        client=client,
+        endpoint=ssh,
+        host=SimpleNamespace(endpoint=ssh, is_root=True, attempt=attempt),
+        facts=SimpleNamespace(hostname="m1", is_running=False),
+        state=SimpleNamespace(node_id="m1"),
+        is_node=True,
+        was_removed=False,
+        has_build=True,
+        status=None,
+    )
+
+
+def _progress() -> HostProgress:
+    return HostProgress(PlainDisplay())
+
+
+async def _nothing(*_: object, **__: object) -> tuple[()]:
+    return ()
+
+
+async def _create(client: Client) -> None:
+    with edit_clusters() as saved:
+        saved.clusters = [SavedCluster(name="prod")]
+    host = _host(client)
+    host.state.control_available = True
+    adding = enrollment.Enrollment(SimpleNamespace(), _progress())
+    await adding._make_ready(host)
+    creation = object.__new__(create._Creation)
+    vars(creation).update(_enrollment=adding, _progress=_progress(), _name="prod", _backup=None)
+    vars(creation).update(_recruits={"m1": host}, _nodes=[host], _new=[])
+    await creation.form({"m1": set()}, 1, [])
+
+
+async def _add(client: Client) -> None:
+    assert not await enrollment._is_copy(client, _host(client))
+    await enrollment.Enrollment(SimpleNamespace(), _progress()).finish(
+        client, "c", _host(client)
+    )
+    await add._warn_of_layout(client, {}, {"m1"}, has_mesh=True)
+
+
+async def _recreate(client: Client) -> None:
+    facts = SimpleNamespace(cluster_id="c")
+    backup = Backup(file="", facts=facts, snapshot=b"", origin=Origin())
+    await backup.check_continues(client, "m1")
+    apps = recreation.RecreatedApps(client, PlainDisplay())
+    await apps.conclude(await apps.run(Origin()), takes_over=True)
+
+
+async def _upgrade(client: Client) -> None:
+    work = upgrade._Upgrade(SimpleNamespace(version="1", digest=""), _progress(), Path(), None)
+    work._installer = SimpleNamespace(
+        is_installed=bool, deliver=_nothing, switch=_nothing, prune=_nothing
+    )
+    work._targets, work._clients = [_host(client)], {"m1": client}
+    await work._identify(work._targets[0])
+    await work.run(client)
+    await upgrade._conclude(client, "1", {"m1"}, SimpleNamespace(hosts=(), yes=True))
+
+
+async def _recover(client: Client) -> None:
+    await lost_quorum._force(host := _host(client), [host])
+    manager = SimpleNamespace(node_id="m1", name="m1")
+    await lost_quorum._bring_back(
+        client, SimpleNamespace(kept=manager, others=[manager], promoted=[manager])
+    )
+
+
+async def _restore_cluster(client: Client) -> None:
+    await restore_mesh._check_managers_are_lost([client])
+    await restore_mesh._wait_for_paths(client, PEER, [restore_mesh._Node(client, MEMBERSHIP)])
+    await after_restore.conclude_restore(client)
+
+
+async def _import(client: Client) -> None:
+    old, progress = inventory.Service(id="s", spec=make_spec()), Progress(replicas=1, running=1)
+    member = Member(old=old, spec=old.spec, progress=progress, phase=None)
+    await services.set_phase(client, [member], Phase.STOPPED)
+    await services.wait_until_stopped(client, [old], 300)
+    await services.wait_until_running(client, [member], 300)
+
+
+def _recreation(*, is_ready: bool = False, **awaited: tuple[str, ...]) -> RecreationStatus:
+    web = RecreatedService(name="shop_web", app="shop", is_ready=is_ready, is_stuck=True)
+    return RecreationStatus(cluster_id="c", backup_taken_at=START, services=(web,), **awaited)
+
+
+LEFT_TO_DO = {api.TOKEN_LIST: [], git.SOURCE_LIST: [], api.INGRESS_STATUS: _ingress("running")}
+OVER_SSH = [
+    Row(
+        "cluster create",
+        None,
+        {
+            docker.PING: "OK",
+            docker.INFO: (NO_QUORUM, _info()),
+            docker.NODE_INSPECT: (*[_node("m1", "manager")] * 2, M1),
+        },
+        "Ready",
+        _create,
+    ),
+    Row(
+        "cluster create --from",
+        None,
+        {
+            **LEFT_TO_DO,
+            **dict.fromkeys((api.RECREATION_CONTINUE, api.RECREATION_START, api.TAKE_OVER), ""),
+            api.RECREATION_STATUS: (
+                *[_recreation(awaited_data=("shop",))] * 2,
+                *[_recreation()] * 5,
+                _recreation(is_ready=True),
+            ),
+            api.RECREATION_LATER_APPS: LaterApps(apps=("shop",)),
+            api.RECREATION_DEFINITION: LaterDefinition(),
+            api.RECREATION_RESTORE: LostDataRestore(restore=_restore("running")[0]),
+            api.APP_RESTORE_STATUS: _restore("running", "done"),
+            api.TAKE_OVER_STATUS: TakeOverStatus(is_pending=True, paused=("backups",)),
+        },
+        "This cluster has taken over",
+        _recreate,
+    ),
+    Row(
+        "node add",
+        None,
+        {
+            docker.NODE_INSPECT: (W1, *[_node("m1", "manager")] * 3, M1),
+            api.MESH_STATUS: MeshStatus(),
+        },
+        "Ready",
+        _add,
+    ),
+    Row(
+        "cluster upgrade",
+        None,
+        {
+            api.UPGRADE_STATUS: _formats(2),
+            api.INGRESS_STATUS: _ingress("running"),
+            api.HOST_PACKAGE_LIST: tuple(HostPackages(version=v, source="") for v in "001"),
+        },
+        "All nodes run Shoal 1",
+        _upgrade,
+    ),
+    Row(
+        "cluster recover",
+        docker.SWARM_INIT,
+        {docker.SWARM_INIT: "", docker.INFO: (NO_QUORUM, _info()), docker.NODE_INSPECT: M1},
+        "m1 is a manager again",
+        _recover,
+    ),
+    Row(
+        "node repair",
+        None,
+        {
+            docker.INFO: (NO_QUORUM, _info()),
+            api.MESH_TOPOLOGY: MEMBERSHIP.topology,
+            api.MESH_HOST_STATUS: REACHED,
+        },
+        "have a quorum again",
+        lambda client: repair._await_quorum(client, [PEER]),
+    ),
+    Row(
+        "restore",
+        None,
+        {
+            **LEFT_TO_DO,
+            api.HOST_STATE: ({"manager": "m0"}, {"manager": "m0"}, {}),
+            api.MESH_HOST_STATUS: (MESH, MESH, REACHED),
+        },
+        "that has saved this cluster",
+        _restore_cluster,
+    ),
+    Row(
+        "import swarm",
+        docker.SERVICE_UPDATE,
+        {
+            docker.SERVICE_UPDATE: {},
+            docker.TASK_LIST: ([_task("running")], [], [_task("starting")], [_task("running")]),
+        },
+        steps=_import,
+    ),
+]
+ROWS = [*APPS, *BACKUPS, *VOLUMES, *INGRESS, *NODES, *OVER_SSH]
