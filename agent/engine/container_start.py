@@ -22,6 +22,7 @@ from agent.runtime.runtime import Exit, Runtime
 from agent.runtime.task_controller import RuntimeFailure
 from shoal.common.engine_http.error_responses import disk_full_error
 from shoal.model.errors import ClusterError, FailedPrecondition, Internal, InvalidArgument
+from shoal.model.stored_causes import Why, parse_cause
 
 _log = structlog.get_logger(__name__)
 
@@ -137,7 +138,7 @@ class ContainerStarter:
                 container.id, attachments, ports, name_servers
             )
         except FailedPrecondition as error:
-            message = f"failed to set up container networking: {error}"
+            message = Why.NO_NETWORKING(inner=parse_cause(str(error))).text
             raise FailedPrecondition(message) from error
         container.change(endpoint=endpoint)
         if record.joins:

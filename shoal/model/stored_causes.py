@@ -40,6 +40,7 @@ class Why(Enum):
     BAD_SECRET = "secret {subject}: {detail}"  # noqa: S105 - no password
     BAD_CONFIG = "config {subject}: {detail}"
     UNKNOWN_RUN_OPTION = "there is no shoal.run.{subject}: {detail}"
+    NO_NETWORKING = "failed to set up container networking: {inner}"
     NOT_PUBLISHED = (
         "driver failed programming external connectivity on endpoint {subject}: {inner}"
     )

@@ -18,9 +18,11 @@ RELEASED = {
     "No such image: r:5000/web:1: manifest unknown: manifest unknown": Why.NO_IMAGE_BECAUSE(
         "r:5000/web:1", "manifest unknown: manifest unknown"
     ),
-    "driver failed programming external connectivity on endpoint 0123456789ab: Bind for"
-    " 0.0.0.0:80 failed: port is already allocated": Why.NOT_PUBLISHED(
-        "0123456789ab", inner=Why.PORT_ALLOCATED("0.0.0.0:80")
+    "failed to set up container networking: driver failed programming external connectivity on"
+    " endpoint 0123456789ab: Bind for 0.0.0.0:80 failed: port is already allocated": (
+        Why.NO_NETWORKING(
+            inner=Why.NOT_PUBLISHED("0123456789ab", inner=Why.PORT_ALLOCATED("0.0.0.0:80"))
+        )
     ),
     "starting": Why.STARTING(),
     "will be tried again: busy": Why.WILL_RETRY(detail="busy"),
