@@ -65,8 +65,8 @@ class Why(Enum):
     NO_FREE_ADDRESS = "no free address in network {subject} {detail}"
     NO_NODES = "no suitable node (the cluster has no nodes)"
     NO_SUITABLE_NODE = "no suitable node ({counts})"
-    WAITS_FOR_REBOOT = "waits for volume {subject} on {places}; it starts when the node is back"
-    WAITS_FOR_VOLUME = "waits for volume {subject} on {places}; {detail}"
+    STARTS_AFTER_REBOOT = "it starts when the node is back"  # instead of advice, in the next
+    WAITS_FOR_VOLUME = "waits for volume {subject} on {places}; {inner}"
     WAITS_FOR_PATH = "waits for host path {subject} on {places}; {detail}"
     WAITS_FOR_NODE = "waits for node {places}, {detail}"
     WAITS_FOR_TASK = "waits for task {subject} {detail}"
@@ -114,7 +114,6 @@ ENDS_BY_HOST = (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME, Why.EXIT_CODE_LOST)
 HEALTH_FAILURES = (Why.UNHEALTHY, Why.STOPPED_UNHEALTHY)
 MISSING_IMAGES = (Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
 CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS)
-VOLUME_WAITS = (Why.WAITS_FOR_REBOOT, Why.WAITS_FOR_VOLUME)
 NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
 """Other tasks use the resources or IP addresses that a task needs."""
 
@@ -142,7 +141,7 @@ class StoredCause(Struct, frozen=True):
         for name, end, after in fields:
             if name == "counts":
                 text += "; ".join(
-                    f"{n}: {_escaped(why, _NEXT_COUNT)}" for n, why in self.refusals
+                    f"{n}: {_listed(why, _NEXT_COUNT)}" for n, why in self.refusals
                 )
             elif name == "places":
                 text += " or ".join(_place(node, why) for node, why in self.refusals)
@@ -172,7 +171,7 @@ _MAX_DEPTH = 8
 _START = len("node ")
 """No row has fewer characters before its first field."""
 _SPACE = "␣"
-"""Replaces the spaces in that part of a value which looks like the end of its field."""
+"""Replaces the spaces in a value that contains the separator which ends its field."""
 _NEXT_COUNT = r"; (?=\d+ of \d+: )"
 _AFTER_PLACE = r"(?:(?<=\))|(?<=\d more))"
 _BEFORE_PLACES = r"(?s) on (?=(?:(?! on ).)*? \()"  # so that a path may contain " on "
@@ -191,11 +190,16 @@ def _layout(kind: Why) -> tuple[str, list[tuple[str, str, str]]]:
 
 def _escaped(value: object, end: str) -> str:
     text = str(value or "")
-    return re.sub(end, lambda found: found[0].replace(" ", _SPACE), text) if end else text
+    return text.replace(" ", _SPACE) if end and re.search(end, text) else text
+
+
+def _listed(why: StoredCause | None, separator: str) -> str:
+    """Escape only the separators, because the other words tell the refusal's kind."""
+    return re.sub(separator, lambda found: found[0].replace(" ", _SPACE), str(why or ""))
 
 
 def _place(node: str, why: StoredCause | None) -> str:
-    refusal = _escaped(why, _AFTER_PLACE + "(?: or|[;,]) ")
+    refusal = _listed(why, _AFTER_PLACE + "(?: or|[;,]) ")
     return _escaped(node, r" (?:\(|o[nr]\b)|[;,] ") + (f" ({refusal})" if why else "")
 
 

@@ -36,7 +36,7 @@ from shoal.model.replication.records import COPIES, ReplicatedVolume
 from shoal.model.run_options import address_ports
 from shoal.model.service_images import image_names
 from shoal.model.states import TaskState
-from shoal.model.stored_causes import VOLUME_WAITS, Why, parse_cause
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.take_over import TAKE_OVER_COMMAND
 from shoal.model.volume_backups import AppRestore, VolumeSchedule
 from shoal.model.volumes.locations import VolumeClaim
@@ -120,7 +120,7 @@ def _lacked_data(view: View, task: Task) -> str:
     """The scheduler's message would advise bringing back a node of the old cluster."""
     name = task.service_spec.name
     lacked = [volume.name for volume in awaited_volumes(view) if name in volume.services]
-    if not lacked or parse_cause(task.status.err).kind not in VOLUME_WAITS:
+    if not lacked or parse_cause(task.status.err).kind is not Why.WAITS_FOR_VOLUME:
         return ""
     hosts = VolumeHosts(view)
     if not (required := hosts.required(task, spreads=False)):

@@ -25,7 +25,7 @@ from shoal.model.defaults import Mode, endpoint_of, image_registry, mode_of
 from shoal.model.objects import Node, Service, Task
 from shoal.model.resources import reservations_of
 from shoal.model.states import NodeState, UpdateState
-from shoal.model.stored_causes import VOLUME_WAITS, Why, parse_cause
+from shoal.model.stored_causes import Why, parse_cause
 
 ADD_HOST = Action(label="Add a node", command="shoal node add USER@HOST", link="/hosts?add=1")
 _RECENT_SECONDS = 3600
@@ -157,7 +157,7 @@ def other_port(view: View, service: Service, taken: int) -> Action:
 def would_take(node: Node, service: Service, task: Task | None) -> bool:
     """Whether the node could run the waiting task if it were available and empty."""
     cause = parse_cause(task.status.err if task is not None else "")
-    if cause.kind in (*VOLUME_WAITS, Why.WAITS_FOR_PATH, Why.WAITS_FOR_NODE):
+    if cause.kind in (Why.WAITS_FOR_VOLUME, Why.WAITS_FOR_PATH, Why.WAITS_FOR_NODE):
         return node.name in dict(cause.refusals)
     wanted = reservations_of(service.spec.task_template)
     return (

@@ -23,7 +23,6 @@ from shoal.model.stored_causes import (
     HEALTH_FAILURES,
     MISSING_IMAGES,
     NO_ROOM,
-    VOLUME_WAITS,
     StoredCause,
     Why,
     parse_cause,
@@ -118,7 +117,7 @@ def _waiting(task: Task, stored: StoredCause) -> Cause:
     if task.status.state is TaskState.NEW:
         return _not_started(task)
     said = f"The scheduler says: {task.status.err}"
-    if stored.kind in (*VOLUME_WAITS, Why.VOLUMES_APART):
+    if stored.kind in (Why.WAITS_FOR_VOLUME, Why.VOLUMES_APART):
         return Cause(
             ProblemKind.NO_HOST, "it is waiting for the node that has its volume", said
         )

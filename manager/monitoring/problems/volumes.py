@@ -15,7 +15,7 @@ from manager.orchestration.scheduler.volume_hosts import VolumeHosts, current_sp
 from manager.view import View
 from shoal.model.api.problems import Action, Problem, ProblemKind, Severity
 from shoal.model.objects import Task
-from shoal.model.stored_causes import VOLUME_WAITS, Why, parse_cause
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.volumes.locations import OutdatedCopy
 
 START_EMPTY = "Start elsewhere with an empty volume"
@@ -34,7 +34,7 @@ def volume_actions(view: View, task: Task | None) -> Iterator[Action]:
         for pin in pins_of(view, spec)[:1]:
             label = f"Start on another node: copy {pin.path} there first, or it starts empty"
             yield Action(label=label, command=leave_command(spec, pin))
-    if task is None or kind not in (*VOLUME_WAITS, Why.VOLUMES_APART):
+    if task is None or kind not in (Why.WAITS_FOR_VOLUME, Why.VOLUMES_APART):
         return
     hosts = VolumeHosts(view)
     required = hosts.required(task, spreads=False)

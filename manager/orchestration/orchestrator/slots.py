@@ -67,7 +67,7 @@ def stopping(task: Task) -> bool:
 
 def awaits_reboot(task: Task) -> bool:
     """Whether the task has no node, and one that is rebooting may take it."""
-    rebooting = parse_cause(task.status.err).find(Why.REBOOTING, Why.WAITS_FOR_REBOOT)
+    rebooting = parse_cause(task.status.err).find(Why.REBOOTING, Why.STARTS_AFTER_REBOOT)
     return task.status.state is TaskState.PENDING and rebooting is not None
 
 

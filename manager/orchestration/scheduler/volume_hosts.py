@@ -159,15 +159,13 @@ class VolumeHosts:
         if len(places) > _NAMED_HOSTS:
             places[_NAMED_HOSTS:] = [(f"{len(places) - _NAMED_HOSTS} more", None)]
         if Why.REBOOTING() in refusals.values():
-            return Why.WAITS_FOR_REBOOT(", ".join(titles.values()), refusals=tuple(places))
-        volumes = replicated(self._view, required)
-        fix = (
-            advice(self._view, volumes[0])
-            if volumes
-            else self.advice(task, required).sentence()
-        )
+            fix = Why.STARTS_AFTER_REBOOT()
+        elif volumes := replicated(self._view, required):
+            fix = Why.OTHER(advice(self._view, volumes[0]))
+        else:
+            fix = Why.OTHER(self.advice(task, required).sentence())
         if places:
-            return Why.WAITS_FOR_VOLUME(", ".join(titles.values()), fix, refusals=tuple(places))
+            return Why.WAITS_FOR_VOLUME(", ".join(titles.values()), "", fix, tuple(places))
         apart = (
             f"{titles[name]} on {_either(self._names(at))}" for name, at in required.items()
         )

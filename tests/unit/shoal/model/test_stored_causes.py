@@ -82,12 +82,14 @@ RELEASED = {
     ),
     "waits for share /nas, which is not mounted": Why.WAITS_FOR_SHARE("/nas", "is not mounted"),
     "waits for volume db on w1 (node is shutting down or rebooting); it starts when the node is"
-    " back": Why.WAITS_FOR_REBOOT("db", refusals=(("w1", Why.REBOOTING()),)),
+    " back": Why.WAITS_FOR_VOLUME(
+        "db", inner=Why.STARTS_AFTER_REBOOT(), refusals=(("w1", Why.REBOOTING()),)
+    ),
     "waits for volume db, 0a (/data) on w1 (max replicas per node (2) reached) or my pc"
     " (missing plugin nas: it exits; see its log) or w3 (node is down) or 2 more; run (a); b": (
         Why.WAITS_FOR_VOLUME(
             "db, 0a (/data)",
-            "run (a); b",
+            inner=Why.OTHER("run (a); b"),
             refusals=(
                 ("w1", LIMIT),
                 ("my pc", Why.OTHER("missing plugin nas: it exits; see its log")),
@@ -185,6 +187,9 @@ def test_every_row_has_a_pinned_text() -> None:
             refusals=(("1 of 1", Why.OTHER("host path /a; 1 of 1: not enough b is missing")),)
         ),
         Why.WAITS_FOR_PATH("/a on w2 (not enough memory); b", "c", refusals=(("w1", DOWN),)),
+        Why.WAITS_FOR_PATH(
+            "/a on b on w2 (not enough memory); b", "c", refusals=(("w1", DOWN),)
+        ),
         Why.WAITS_FOR_NODE(
             detail="b", refusals=(("w1", Why.CONSTRAINT("a==b) or w2 (not enough memory")),)
         ),
