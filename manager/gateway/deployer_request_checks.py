@@ -13,8 +13,8 @@ import msgspec
 from msgspec.structs import replace
 from yarl import URL
 
-from manager.gateway.deployer_write_checks import StoreLimits
-from manager.gateway.host_resources import BUILT_IN_NETWORKS, HostResources
+from manager.admission.deployer_write_checks import StoreLimits
+from manager.admission.host_resources import BUILT_IN_NETWORKS, HostResources
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http import body, versions
 from shoal.common.engine_http.call import BODY_LIMIT

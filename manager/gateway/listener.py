@@ -13,10 +13,10 @@ import structlog
 
 from manager.access.control import AccessControl, describe_taken
 from manager.access.ownership import owner_of
+from manager.admission.deployer_write_checks import StoreLimits
+from manager.admission.host_resources import HostResources
 from manager.api.backend import Backend
 from manager.control.plan_context import current_plan
-from manager.gateway.deployer_write_checks import StoreLimits
-from manager.gateway.host_resources import HostResources
 from manager.reviews.rights import written_review_app
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.waiting import wait_for_event
@@ -103,7 +103,7 @@ async def _privileges(backend: Backend, config: HostConfig, spec: ServiceSpec) -
 
 
 def _limits(backend: Backend, config: HostConfig) -> StoreLimits:
-    return StoreLimits(backend.access, HostResources(backend, config))
+    return StoreLimits(backend.access, HostResources(backend.access, backend.agents, config))
 
 
 async def listen_when_wanted(backend: Backend, config: HostConfig) -> None:

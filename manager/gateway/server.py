@@ -7,13 +7,13 @@ from typing import Self
 from aiohttp import web
 from typing_extensions import override
 
+from manager.admission.deployer_write_checks import StoreLimits
+from manager.admission.host_resources import HostResources
 from manager.api.backend import Backend
 from manager.gateway import browser_security
 from manager.gateway.authorization import Gateway
 from manager.gateway.connections import Connections
 from manager.gateway.deployer_request_checks import RequestLimits
-from manager.gateway.deployer_write_checks import StoreLimits
-from manager.gateway.host_resources import HostResources
 from manager.gateway.login import LoginHandlers
 from manager.gateway.pages import CONTENT_TYPES, serve_file
 from manager.gateway.proxy import ProxyHandlers
@@ -36,7 +36,7 @@ class DashboardServer(TaskOwner):
         super().__init__()
         self._access = access = backend.access
         self._connections = Connections(access.settings, access.domain)
-        hosts = HostResources(backend, config)
+        hosts = HostResources(backend.access, backend.agents, config)
         limits = StoreLimits(access, hosts)
         access.admit_names = limits.admit_names
         # No keep-alive: two users never share a connection to the root socket.

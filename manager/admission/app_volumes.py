@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Sequence
 from msgspec.structs import replace
 
 from manager.access.ownership import is_named_for, kept_specs, owner_of
-from manager.gateway.host_resources import HostResources
+from manager.admission.host_resources import HostResources
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View
 from shoal.model.apps.versions import app_of

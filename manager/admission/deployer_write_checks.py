@@ -10,10 +10,10 @@ from manager.access import deployer_images, deployer_sidecars
 from manager.access.control import AccessControl
 from manager.access.one_off_rights import check_not_disguised, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
+from manager.admission.app_write_checks import AppLimits
+from manager.admission.host_resources import HostResources
 from manager.control.credentials import keeps_login
 from manager.control.plan_context import current_plan
-from manager.gateway.app_write_checks import AppLimits
-from manager.gateway.host_resources import HostResources
 from manager.ingress.route_conflicts import route_conflicts
 from manager.reviews.rights import check_writes, written_review_app
 from manager.sidecars import linked_services, linked_specs, shares_namespaces

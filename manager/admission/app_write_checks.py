@@ -17,11 +17,11 @@ from manager.access.ownership import (
     owner_of,
     services_of,
 )
+from manager.admission import app_networks, app_routes
+from manager.admission.app_volumes import VolumeRights
+from manager.admission.host_resources import HostResources
 from manager.control.credentials import keeps_login, registry_auth_of
 from manager.control.plan_context import current_plan
-from manager.gateway import app_networks, app_routes
-from manager.gateway.app_volumes import VolumeRights
-from manager.gateway.host_resources import HostResources
 from manager.store.draft import Draft
 from manager.view import View
 from shoal.common.aio.pacing import paced

@@ -6,8 +6,9 @@ from typing import TypeVar
 
 import msgspec
 
+from manager.access.control import AccessControl
 from manager.agents.agent_http import get
-from manager.api.backend import Backend
+from manager.agents.connector import AgentConnector
 from manager.orchestration.scheduler.host_mounts import known_host_mounts
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.orchestration.scheduler.volume_nodes import details_of
@@ -49,16 +50,19 @@ class _VolumeList(msgspec.Struct, frozen=True, rename="pascal"):
 class HostResources:
     """Finds the ports, volumes and networks whose use counts as a host privilege."""
 
-    def __init__(self, backend: Backend, config: HostConfig) -> None:
-        self._backend = backend
-        self._memory = backend.operations.memory
+    def __init__(
+        self, access: AccessControl, agents: AgentConnector, config: HostConfig
+    ) -> None:
+        self._settings = access.settings
+        self._agents = agents
+        self._memory = access.operations.memory
         ports = (*MANAGER_PORTS, AGENT_PORT, VXLAN_PORT)
         self._ports: list[int] = [getattr(config, port.setting) for port in ports]
 
     def reserved_ports(self, published: Container[int]) -> list[str]:
         """List the published ports that are Shoal's own, such as the dashboard's."""
         mesh = sorted({member.port for member in self._memory.all_keyed(MeshMember)})
-        reserved = (*self._ports, *mesh, self._backend.access.settings.get().port)
+        reserved = (*self._ports, *mesh, self._settings.get().port)
         return [f"Shoal's port {port}" for port in reserved if port in published]
 
     async def host_volumes(self, names: Iterable[str]) -> list[str]:
@@ -140,9 +144,7 @@ class HostResources:
     async def _ask(self, node: Node, objects: str, kind: type[Answer], concern: str) -> Answer:
         try:
             async with asyncio.timeout(_ASK_SECONDS):
-                _, body = await get(
-                    self._backend.agents, node.id, f"/{objects}", limit=_MAX_BYTES
-                )
+                _, body = await get(self._agents, node.id, f"/{objects}", limit=_MAX_BYTES)
             return msgspec.json.decode(body, type=kind)
         except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
             raise Unavailable(
