@@ -16,14 +16,12 @@ import structlog
 from aiohttp import web
 
 from manager.active_manager import ActiveManager, private_socket
-from manager.agents.connections import AgentLeaves
 from manager.api.app import cluster_api
-from manager.api.backend import Backend
 from manager.backup.storage.directory_watch import watch_backup_directory
 from manager.control.operations import RandomSources
 from manager.controller_runner import ControllerRunner
 from manager.controllers import STARTUP_ALERTS
-from manager.gateway.listener import limit_writes, listen_when_wanted
+from manager.gateway.listener import listen_when_wanted
 from manager.membership.autolock import wait_for_unlock
 from manager.membership.cluster_init import ClusterInitializer
 from manager.membership.etcd_join import (
@@ -306,18 +304,7 @@ class Manager:
             manager.start(group)
             watch = partial(watch_backup_directory, parts.memory, self._config.run)
             group.create_task(parts.keep_running("backup directory", watch), name="shares")
-            backend = Backend(
-                parts.operations,
-                lambda: parts.memory.leader,
-                parts.env.agents,
-                AgentLeaves(),
-                self._clock,
-                parts.loop_statistics,
-            )
-            backend.backups, backend.traffic = manager.backups, parts.traffic
-            backend.image_hosts, backend.dns = parts.image_hosts, parts.env.dns
-            backend.git_sources = lambda: parts.git_sources
-            limit_writes(backend, self._config)
+            backend = parts.backend
             async with EngineServer(cluster_api(backend), identify=forwarded_caller) as server:
                 await server.serve_unix(private_socket(self._config), mode=0o600)
                 self._ready.set()

@@ -8,8 +8,10 @@ import shutil
 from functools import partial
 from pathlib import Path
 
+from manager.agents import agent_http
 from manager.agents.connections import AgentConnections
 from manager.agents.git_jobs import run_git_job
+from manager.api.backend import ManagerWithApi
 from manager.backup.cluster.operations import Backups
 from manager.ca.service import ACCESS as CA_ACCESS
 from manager.ca.service import CertificateService
@@ -20,6 +22,7 @@ from manager.images.locations import ACCESS as IMAGES_ACCESS
 from manager.images.locations import ImageLocations
 from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.dns.outside import DnsOutside
+from manager.ingress.dns_lookup import resolve_addresses
 from manager.ingress.service_probes import probe_service
 from manager.membership.integrity.copy_checks import CopyChecks
 from manager.membership.join_listener import JoiningListener
@@ -33,7 +36,7 @@ from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.memory import Memory
 from manager.traffic.agent_stream import follow_agent
-from manager.wiring import Blueprint, Environment, Host, ManagerParts
+from manager.wiring import Blueprint, Environment, Host
 from proto.ca_pb2_grpc import add_CAServicer_to_server
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from proto.images_pb2_grpc import add_ImagesServicer_to_server
@@ -60,27 +63,32 @@ class ActiveManager:
         self._config = config
         data_key = host.files.data_key()
         sealer = Sealer(data_key)
-        self.backups = Backups(
-            config, memory, host.kv, data_key, identity.cluster_id, host.clock
-        )
-        self.backups.confirm_store = copies.confirm
         agents = AgentConnections(memory, host.identity, config)
         environment = Environment(
+            config=config,
             kv=host.kv,
             clock=host.clock,
             random=random,
             agents=agents,
-            agent_port=config.agent_port,
+            ask_agent=partial(agent_http.get, agents),
             is_listening=is_listening,
             is_host_up=lambda address: is_host_up(f"{address}:{config.agent_port}"),
             is_host_up_at=is_host_up,
-            save_backup=self.backups.save,
-            open_volume_backups=self.backups.open_volumes,
+            backups=Backups(
+                config,
+                memory,
+                host.kv,
+                data_key,
+                identity.cluster_id,
+                host.clock,
+                copies.confirm,
+            ),
             deliver_alert=partial(deliver, sealer),
             alert_copy=host.alert_copy,
             challenge_check=ChallengeCheck(memory),
             ask_ingress=ask_ingress,
             dns=DnsOutside(),
+            resolve=resolve_addresses,
             probe_service=partial(probe_service, memory, host.clock),
             free_disk=lambda: shutil.disk_usage(config.state).free,
             follow_traffic=partial(follow_agent, agents),
@@ -89,7 +97,7 @@ class ActiveManager:
         )
         me = Candidate(identity.node_id, config.manager_address)
         blueprint = Blueprint(controllers=CONTROLLERS)
-        self.parts = parts = ManagerParts(me, memory, sealer, environment, blueprint)
+        self.parts = parts = ManagerWithApi(me, memory, sealer, environment, blueprint)
         self._certificates = CertificateService(
             parts.authorities, memory, parts.barrier, host.clock
         )
@@ -104,8 +112,8 @@ class ActiveManager:
             host.clock,
             random.ids,
             config.manager_address,
+            parts.operations.clock_reports,
         )
-        registrar.clock_reports = parts.operations.clock_reports
         self._join_listener = JoiningListener(
             registrar, host.identity, agent_port=config.agent_port
         )

@@ -64,7 +64,7 @@ def canaries(m: ManagerParts, c: Context) -> Reconcile:
         read_traffic=m.traffic.read,
         probe=partial(probe_sides, m.memory, m.env.agents),
         await_routes=partial(await_canary_routes, m.memory, m.env.agents),
-        ask_agent=partial(agent_http.get, m.env.agents),
+        ask_agent=m.env.ask_agent,
     )
     return Canaries(tools, c.jobs).reconcile
 
@@ -72,13 +72,6 @@ def canaries(m: ManagerParts, c: Context) -> Reconcile:
 def has_git_work(view: View) -> bool:
     has_token = any(user.name.startswith(TOKEN_PREFIX) for user in view.all_keyed(AppUser))
     return has_token or bool(view.all_keyed(GitSource))
-
-
-def git_sources(m: ManagerParts, c: Context) -> Reconcile:
-    from manager.git.controller import Sources
-
-    m.git_sources = Sources(m.operations, m.clock, c, m.env.run_git_job)
-    return m.git_sources.reconcile
 
 
 def review_removal(m: ManagerParts, c: Context) -> Reconcile:
@@ -110,20 +103,18 @@ def withholding(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def rollouts(m: ManagerParts, c: Context) -> Reconcile:
-    return Rollouts(m.operations, m.clock, c, partial(agent_http.get, m.env.agents)).reconcile
+    return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile
 
 
 def rollouts_for_old_leader(m: ManagerParts, c: Context) -> Reconcile:
-    return Rollouts(
-        m.operations, m.clock, c, partial(agent_http.get, m.env.agents)
-    ).reconcile_for_old_leader
+    return Rollouts(m.operations, m.clock, c, m.env.ask_agent).reconcile_for_old_leader
 
 
 OF_GIT: tuple[Controller[ManagerParts], ...] = (
     Controller(
         "git sources",
         Scope.LEADER,
-        git_sources,
+        ManagerParts.build_git_sources,
         woken_by=(
             *(GitSource, GitBranch, ReviewApp, ReviewSettings, AppUser, PendingTakeOver),
             *(AppRollout, AppRestore, Service, ServiceStop),

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 def _storages(m: ManagerParts) -> "Storages":
     from manager.backup.volumes.storages import Storages
 
-    return Storages(m.memory, m.sealer, m.env.open_volume_backups)
+    return Storages(m.memory, m.sealer, m.env.backups.open_volumes)
 
 
 def _image_tools(m: ManagerParts, c: Context) -> "ImageTools":
@@ -40,7 +40,7 @@ def cluster_backups(m: ManagerParts, c: Context) -> Reconcile:
     from manager.backup.images.saving import ImageBackups
 
     images = ImageBackups(_image_tools(m, c))
-    return ScheduledBackups(m.memory, c.commit, m.env.save_backup, m.clock, images).reconcile
+    return ScheduledBackups(m.memory, c.commit, m.env.backups.save, m.clock, images).reconcile
 
 
 def image_restore(m: ManagerParts, c: Context) -> Reconcile:
@@ -62,7 +62,7 @@ def volume_backups(m: ManagerParts, c: Context) -> Reconcile:
         storages=_storages(m),
         node_jobs=NodeJobs(m.memory, m.env.agents, m.sealer),
         node_volumes=NodeVolumes(m.env.agents),
-        writer=m.operations.writer,
+        checks=m.checks,
     )
     return VolumeBackups(tools, c.jobs).reconcile
 

@@ -10,7 +10,6 @@ from functools import partial
 from pathlib import Path
 
 from manager import app_controllers, backup_controllers, ingress_controllers
-from manager.agents import agent_http
 from manager.apps.plan.address_survey import AddressFinder, affects_addresses
 from manager.audit import stored_log
 from manager.audit.elections import note_election
@@ -276,9 +275,7 @@ CONTROLLERS: Sequence[Controller[ManagerParts]] = (
     Controller(
         "port addresses",
         Scope.LEADER,
-        lambda m, c: (
-            AddressFinder(m.memory, c.commit, partial(agent_http.get, m.env.agents)).reconcile
-        ),
+        lambda m, c: AddressFinder(m.memory, c.commit, m.env.ask_agent).reconcile,
         woken_by=(Node, Service, Task),
         only_if=affects_addresses,
         batch_seconds=0.5,

@@ -1,8 +1,5 @@
 """Builds the controllers of certificates, DNS records and the floating IP."""
 
-from functools import partial
-
-from manager.agents import agent_http
 from manager.control.floating_ip import FloatingService
 from manager.controller_runner import Context, Reconcile
 from manager.wiring import ManagerParts
@@ -30,5 +27,5 @@ def dns_records(m: ManagerParts, c: Context) -> Reconcile:
 
 
 def floating_service(m: ManagerParts, c: Context) -> Reconcile:
-    ask = partial(agent_http.get, m.env.agents)
-    return FloatingService(m.memory, c.commit, ask, m.env.random.ids, m.clock).reconcile
+    ask, ids = m.env.ask_agent, m.env.random.ids
+    return FloatingService(m.memory, c.commit, ask, ids, m.clock).reconcile

@@ -1,4 +1,4 @@
-"""Connects the parts of a manager. The product and the simulation both use this wiring.
+"""Connects the parts of a manager. The product and all tests use this wiring.
 
 Everything outside the process comes in through `Environment`. `manager.active_manager` supplies
 the real one and adds the gRPC and join servers.
@@ -13,17 +13,21 @@ from typing import TYPE_CHECKING
 from msgspec import Struct
 from msgspec.structs import replace
 
+from manager.access.control import AccessControl
+from manager.admission.deployer_write_checks import StoreLimits
+from manager.admission.host_resources import HostResources
 from manager.agents.connector import AgentConnector
 from manager.agents.git_jobs import RunGitJob
-from manager.backup.cluster.scheduled_backups import Save
+from manager.agents.node_queries import AskAgent
+from manager.backup.cluster.operations import Backups
 from manager.ca.authorities import Authorities
 from manager.control.attachments import Attachments
 from manager.control.credentials import RegistryLogins
-from manager.control.operations import Operations, RandomSources
+from manager.control.operations import Operations, OperationTools, RandomSources
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.store_writer import StoreWriter
 from manager.control.waking import Waker
-from manager.controller_runner import Controller, ControllerRunner
+from manager.controller_runner import Context, Controller, ControllerRunner, Reconcile
 from manager.dispatcher.assignment_sender import AssignmentSender
 from manager.dispatcher.assignments import DecryptedSecrets
 from manager.dispatcher.draining_updates import DrainingUpdates
@@ -36,6 +40,7 @@ from manager.images.hosts import ImageHosts
 from manager.ingress.certificates.challenge_check import ChallengeCheck
 from manager.ingress.delivery import IngressDelivery
 from manager.ingress.dns.outside import DnsOutside
+from manager.ingress.dns_lookup import Resolve
 from manager.ingress.service_probes import ProbeService
 from manager.leader import Leadership
 from manager.membership.etcd_member import EtcdMember
@@ -72,7 +77,6 @@ from shoal.model.errors import Internal
 from shoal.model.ids import NodeID
 
 if TYPE_CHECKING:
-    from manager.backup.volumes.storages import OpenVolumes
     from manager.git.controller import Sources
 
 CONTROL_LOOP_RESTARTS = RestartPolicy(give_up_after=5)
@@ -98,33 +102,36 @@ class Environment(Struct, frozen=True, kw_only=True):
     """Everything outside the manager's process.
 
     Attributes:
+        ask_agent: sends a GET request through `agents`.
         is_listening: probes the gRPC address of a manager.
         is_host_up: probes the IP address of a node.
         is_host_up_at: the same for any `host:port`.
         alert_copy: reads the local copy of the alert channels.
         ask_ingress: requests port 80 at an IP address of a node.
         dns: calls the providers of DNS zones.
+        resolve: looks up the IP addresses of a domain.
         probe_service: requests a service's URLs and published ports on the nodes.
         free_disk: returns the free bytes on etcd's disk.
         run_git_job: polls or deploys from a repository, on this host.
-        host: None in the simulation.
+        host: None in tests.
     """
 
+    config: HostConfig
     kv: KV
     clock: Clock
     random: RandomSources
     agents: AgentConnector
-    agent_port: int
+    ask_agent: AskAgent
     is_listening: TimedProbe
     is_host_up: Probe
     is_host_up_at: Probe
-    save_backup: Save
-    open_volume_backups: "OpenVolumes"
+    backups: Backups
     deliver_alert: Deliver
     alert_copy: Callable[[], LocalCopy]
     challenge_check: ChallengeCheck
     ask_ingress: AskIngress
     dns: DnsOutside
+    resolve: Resolve
     probe_service: ProbeService
     free_disk: Callable[[], int]
     follow_traffic: FollowTraffic
@@ -133,10 +140,12 @@ class Environment(Struct, frozen=True, kw_only=True):
 
 
 class Blueprint(Struct, frozen=True, kw_only=True):
-    """A manager's replaceable components; the simulation swaps some to inject faults."""
+    """A manager's replaceable components; tests swap some to inject faults."""
 
     controllers: Sequence[Controller["ManagerParts"]]
     deciders: Sequence[Row] = TABLE
+    barrier: Callable[..., ReadBarrier] = ReadBarrier
+    checks: Callable[..., StoreLimits] = StoreLimits
     sessions: Callable[..., Sessions] = Sessions
     draining: Callable[..., DrainingUpdates] = DrainingUpdates
     sender: Callable[..., AssignmentSender] = AssignmentSender
@@ -159,22 +168,32 @@ class ManagerParts:
         self.memory, self.sealer = memory, sealer
         self._blueprint = blueprint
         self.keep_running = LoopSupervisor(rng).keep_running
-        self._feed = Feed(kv, memory, rng)
-        self.barrier = barrier = ReadBarrier(kv, memory.wait_for, SoleWriter(memory, node))
+        self.feed = Feed(kv, memory, rng)
+        self.barrier = barrier = blueprint.barrier(
+            kv, memory.wait_for, SoleWriter(memory, node)
+        )
         self.commit = Commit(kv, memory, ids)
-        self.operations = Operations(node, kv, memory, barrier, sealer, clock, env.random)
+        self.traffic = TrafficWatch(memory, env.follow_traffic)
+        tools = OperationTools(
+            clock=clock,
+            random=env.random,
+            checks=lambda: self.checks,
+            read_traffic=self.traffic.read,
+            probe_service=env.probe_service,
+        )
+        self.operations = Operations(node, kv, memory, barrier, sealer, tools)
+        self.access = AccessControl(self.operations, clock, env.ask_agent)
+        self.host_resources = HostResources(self.access, env.agents, env.config)
+        self.checks: StoreLimits = blueprint.checks(self.access, self.host_resources)
         self.authorities = Authorities(memory, sealer)
         self.members = EtcdMembership(kv, lambda: self._leadership.election.expect_voter())
         self.managers = ManagerList(self.members, memory, self.commit, barrier, clock)
-        self.image_hosts = ImageHosts(memory, env.agents, env.agent_port)
+        self.image_hosts = ImageHosts(memory, env.agents, env.config.agent_port)
         self.problems = ProblemWatch(self.operations, env.agents, clock)
-        self.traffic = TrafficWatch(memory, env.follow_traffic)
-        self.operations.read_traffic = self.traffic.read
-        self.operations.probe_service = env.probe_service
         self.steadiness = Steadiness(kv, memory, self.commit, clock, node)
         self.lease = lease = ManagerLease(kv, rng, self.steadiness.session_ttl)
         self.sessions = blueprint.sessions(kv, memory, barrier, lease, node, clock, ids)
-        self._statuses = StatusWriter(kv, memory, sealer)
+        self.statuses = StatusWriter(kv, memory, sealer)
         networks = NetworkAssignments()
         self.draining = blueprint.draining(kv, memory, self.sessions, lease, networks, node)
         ingress = IngressDelivery(memory, sealer)
@@ -185,7 +204,7 @@ class ManagerParts:
         attachments = Attachments(unaudited, memory, clock)
         waker = Waker(unaudited, memory, clock)
         self.dispatcher = Dispatcher(
-            memory, self.sessions, self._statuses, sender, self.draining, attachments, waker
+            memory, self.sessions, self.statuses, sender, self.draining, attachments, waker
         )
         self.loop_statistics = LoopStatistics()
         self.git_sources: Sources | None = None
@@ -196,6 +215,12 @@ class ManagerParts:
             kv, me, self._lead, env.is_listening, rng, self.steadiness
         )
         memory.measure_stalls = self._stalled_since
+
+    def build_git_sources(self, context: Context) -> Reconcile:
+        from manager.git.controller import Sources
+
+        self.git_sources = Sources(self.operations, self.clock, context, self.env.run_git_job)
+        return self.git_sources.reconcile
 
     @property
     def host(self) -> Host:
@@ -208,8 +233,8 @@ class ManagerParts:
 
         Serving agents before tasks are loaded would make them stop their containers.
         """
-        group.create_task(self.keep_running("feed", self._feed.run), name="feed")
-        await self._feed.ready()
+        group.create_task(self.keep_running("feed", self.feed.run), name="feed")
+        await self.feed.ready()
         require_known_format(self.memory)
 
     def start(self, group: asyncio.TaskGroup) -> None:
@@ -221,7 +246,7 @@ class ManagerParts:
             ("steadiness", self.steadiness.run),
             ("manager lease", self.lease.run),
             ("sessions", self.sessions.run),
-            ("statuses", self._statuses.run),
+            ("statuses", self.statuses.run),
             ("draining", self.draining.run),
             ("traffic", self.traffic.run),
             ("leadership", self._leadership.run),

@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import socket
-from collections.abc import Awaitable, Callable
 
 from msgspec.structs import asdict, replace
 
@@ -27,7 +26,6 @@ from shoal.model.access.api import (
     OidcSettings,
     Role,
 )
-from shoal.model.access.image_names import NameChanges
 from shoal.model.access.records import SETTINGS_NAME, OidcEmailTrust, OidcProvider
 from shoal.model.audit import Caller
 from shoal.model.errors import InvalidArgument, Unavailable
@@ -87,8 +85,6 @@ class AccessControl:
         self.sessions = Sessions(operations, self.settings, clock)
         self.domain = OwnDomain(operations, self.sessions, clock)
         self.listener = ListenerState()
-        self.admit_names: Callable[[NameChanges], Awaitable[None]] | None = None
-        """Authorizes a deployer's changes of image names; set once the port has been opened."""
 
     def provider(self) -> OidcProvider | None:
         return self.operations.memory.keyed(OidcProvider, SETTINGS_NAME)

@@ -12,6 +12,7 @@ from manager.access.one_off_rights import check_not_disguised, with_origins
 from manager.access.ownership import kept_specs, owner_of, services_of
 from manager.admission.app_write_checks import AppLimits
 from manager.admission.host_resources import HostResources
+from manager.admission.withheld_settings import withholding_records
 from manager.control.credentials import keeps_login
 from manager.control.plan_context import current_plan
 from manager.ingress.route_conflicts import route_conflicts
@@ -30,22 +31,34 @@ from shoal.common.engine_http.callers import (
 from shoal.model.access import privileges
 from shoal.model.access.image_names import NameChanges, images_of
 from shoal.model.access.privileges import refuse
-from shoal.model.access.records import DeployerSidecar
+from shoal.model.access.records import (
+    AppUser,
+    DeployerImages,
+    DeployerSidecar,
+    PrivateRouteNames,
+)
 from shoal.model.apps.project_binds import bind_path, is_uploaded, seed_images
 from shoal.model.apps.withheld import WithheldSettings
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.defaults import endpoint_of, host_ports, image_registry, secret_and_config_ids
 from shoal.model.errors import PermissionDenied
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.objects import Config, Network, Secret, Service
+from shoal.model.objects import Config, KeyedObject, Network, Secret, Service
 from shoal.model.sidecars import is_sidecar
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec
 from shoal.model.volumes.local_volumes import may_be_same, volume_mounts
 
+_LIMITING_KINDS: tuple[type[KeyedObject], ...] = (
+    AppUser,
+    DeployerImages,
+    DeployerSidecar,
+    PrivateRouteNames,
+)
+
 
 class StoreLimits:
-    """The admission check of `StoreWriter`."""
+    """The `WriteChecks` of a manager. They apply even while the user API port is closed."""
 
     def __init__(self, access: AccessControl, hosts: HostResources) -> None:
         self._access = access
@@ -56,11 +69,19 @@ class StoreLimits:
         self._hosts = hosts
 
     async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
-        """Raise if the changes are forbidden; return the deployer records to add.
+        """Raise if the changes are forbidden; return the records to add."""
+        records = await self._admit_caller(changes)
+        if current_plan():
+            return records
+        operations, now = self._access.operations, self._clock.now()
+        return (*records, *await withholding_records(operations, changes, now))
 
-        Whoever writes a review app has the rights of a token for that app alone.
-        """
+    async def _admit_caller(self, changes: Sequence[Change]) -> Sequence[Change]:
+        """Whoever writes a review app has the rights of a token for that app alone."""
         review, plan = written_review_app(self._view, changes), current_plan()
+        has_records = any(map(self._view.all_keyed, _LIMITING_KINDS))
+        if not (caller_is_limited() or has_records or review):
+            return ()
         if not (review and caller_sees(review)):
             return await self._admit(changes)
         try:

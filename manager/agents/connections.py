@@ -15,7 +15,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.linux.keep_alive import enable_keep_alive
 from shoal.common.pki.identity import CurrentIdentity
 from shoal.common.pki.tls import client_context
-from shoal.model.errors import FailedPrecondition, NotFound, Unavailable
+from shoal.model.errors import NotFound, Unavailable
 from shoal.model.ids import NodeID
 
 OPEN_SECONDS = 3.0
@@ -81,13 +81,3 @@ async def _open_socket(address: tuple[str, int]) -> socket.socket:
             await asyncio.get_running_loop().sock_connect(opened, address)
         on_failure.pop_all()
     return opened
-
-
-class AgentLeaves:
-    """Rejects `swarm leave` sent to the manager: only the node's agent can leave a cluster."""
-
-    async def leave(self, *, force: bool) -> None:
-        del force
-        raise FailedPrecondition(
-            "run `docker swarm leave` on the host that should leave the cluster"
-        )

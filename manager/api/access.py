@@ -39,10 +39,8 @@ class AccessHandlers:
     @handles(shoal_routes.IMAGE_NAMES_CHECK)
     async def check_names(self, call: Call) -> web.StreamResponse:
         changes = await call.body(NameChanges)
-        if self._access.admit_names is None:
-            raise FailedPrecondition("this manager does not serve deployers yet; try again")
         await self._access.operations.barrier.wait()
-        await self._access.admit_names(changes)
+        await self._backend.checks.admit_names(changes)
         return call.empty()
 
     @handles(shoal_routes.IMAGE_ACCESS_CHECK)

@@ -142,8 +142,9 @@ class AppHandlers:
             async with _noting_refusal(deployer, app):
                 _check_request(request)
                 intent = await deployer.project(app, request)
-                if is_from_git(current_caller()) and (hosts := backend.image_hosts):
-                    copies = ImageCopies(backend.operations.memory, hosts, backend.agents)
+                if is_from_git(current_caller()):
+                    view = backend.operations.memory
+                    copies = ImageCopies(view, backend.image_hosts, backend.agents)
                     await copies.outlast_leader(s.spec for s in intent.app.services.values())
                 rollout = await deployer.begin(intent, request.timeout)
         except UnconfirmedRisks as error:

@@ -1,25 +1,10 @@
-"""The dependencies of the API handlers: cluster operations, agents and the leader.
+"""The dependencies of the API handlers: the parts of a manager that they may use."""
 
-`manager.__main__` builds the `Backend`. The operations themselves are in `manager.control`.
-"""
+from functools import cached_property
+from typing import TYPE_CHECKING
 
-from collections.abc import Callable
-from functools import partial
-from typing import TYPE_CHECKING, Protocol
-
-from manager.access.control import AccessControl
-from manager.agents import agent_http
-from manager.agents.connector import AgentConnector
-from manager.agents.git_jobs import RunGitJob, run_git_job
-from manager.backup.cluster.operations import Backups
 from manager.control.operations import Operations
-from manager.images.hosts import ImageHosts
-from manager.ingress.dns.outside import DnsOutside
-from manager.ingress.dns_lookup import Resolve, resolve_addresses
-from manager.orchestration.control_loop.statistics import LoopStatistics
-from manager.traffic.agent_stream import follow_agent
-from manager.traffic.watch import TrafficWatch
-from shoal.common.clock import Clock
+from manager.wiring import ManagerParts
 from shoal.common.engine_http.call import Call
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
@@ -31,52 +16,32 @@ LOCAL_READ = "X-Shoal-Read"
 """Request header; `local` reads this manager's state without waiting for it to sync."""
 
 
-class Membership(Protocol):
-    """This host's membership in the cluster."""
-
-    async def leave(self, *, force: bool) -> None:
-        """Make this host leave; return once the decision would survive a crash.
-
-        Without `force` a manager raises `Unavailable`, explaining the effect on the quorum.
-        """
-        ...
-
-
 class Backend:
-    """Everything that the handlers use.
+    """Everything that the handlers use."""
 
-    Args:
-        operations: reads and writes of the cluster's objects.
-        leader: returns the current leader as far as this manager knows, or None.
-        agents: connects to the agents of other hosts.
-        membership: lets this host leave the cluster.
-    """
+    def __init__(self, parts: ManagerParts) -> None:
+        self._parts, env = parts, parts.env
+        self.operations = parts.operations
+        self.access = parts.access
+        self.checks = parts.checks
+        self.host_resources = parts.host_resources
+        self.image_hosts = parts.image_hosts
+        self.traffic = parts.traffic
+        self.loop_statistics = parts.loop_statistics
+        self.clock = env.clock
+        self.agents = env.agents
+        self.ask_agent = env.ask_agent
+        self.backups = env.backups
+        self.dns = env.dns
+        self.resolve = env.resolve
+        self.run_git_job = env.run_git_job
 
-    def __init__(
-        self,
-        operations: Operations,
-        leader: Callable[[], NodeID | None],
-        agents: AgentConnector,
-        membership: Membership,
-        clock: Clock,
-        loop_statistics: LoopStatistics | None = None,
-    ) -> None:
-        self.operations = operations
-        self.access = AccessControl(operations, clock, partial(agent_http.get, agents))
-        self.leader = leader
-        self.agents = agents
-        self.membership = membership
-        self.clock = clock
-        self.loop_statistics = loop_statistics or LoopStatistics()
-        self.resolve: Resolve = resolve_addresses
-        self.dns = DnsOutside()
-        self.run_git_job: RunGitJob = partial(
-            run_git_job, agents, operations.memory, operations.me
-        )
-        self.git_sources: Callable[[], Sources | None] = lambda: None
-        self.backups: Backups | None = None
-        self.image_hosts: ImageHosts | None = None
-        self.traffic = TrafficWatch(operations.memory, partial(follow_agent, agents))
+    def leader(self) -> NodeID | None:
+        """Return the current leader, as far as this manager knows."""
+        return self._parts.memory.leader
+
+    def git_sources(self) -> "Sources | None":
+        return self._parts.git_sources
 
     async def catch_up(self, call: Call) -> bool:
         """Wait until this manager's state is current; False if there is no quorum."""
@@ -103,3 +68,11 @@ class Backend:
         if call.request.headers.get(LOCAL_READ, "").lower() != "local":
             await self.operations.barrier.wait()
         return self.operations
+
+
+class ManagerWithApi(ManagerParts):
+    """The parts of a manager that serves the API."""
+
+    @cached_property
+    def backend(self) -> Backend:
+        return Backend(self)

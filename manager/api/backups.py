@@ -10,7 +10,6 @@ from msgspec import Struct
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.backup import take_over
-from manager.backup.cluster.operations import Backups
 from manager.backup.cluster.status import backup_status, begun_backup
 from manager.backup.settings import schedule
 from manager.backup.storage.passphrase_notes import what_opens_what
@@ -23,7 +22,6 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.schedule_changes import ChangedSchedule, ScheduleChange
 from shoal.model.backup import MANUAL, Credentials, ScheduleRequest
 from shoal.model.changes import Group
-from shoal.model.errors import Unimplemented
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import VolumeSchedule
 
@@ -38,13 +36,8 @@ class BackupHandlers:
         self._backend = backend
         self._memory = backend.operations.memory
         self._now = backend.clock.now
+        self._backups = backend.backups
         self._changing = asyncio.Lock()
-
-    @property
-    def _backups(self) -> Backups:
-        if self._backend.backups is None:
-            raise Unimplemented("this manager has no store to back up")
-        return self._backend.backups
 
     @handles(shoal_routes.BACKUP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
@@ -124,8 +117,8 @@ class BackupHandlers:
         return ScheduleChanges(
             self._backend.operations,
             self._backend.clock,
-            lambda source, mark: self._backups.open_volumes(source, mark),
-            lambda source: self._backups.times_at(source),
+            self._backups.open_volumes,
+            self._backups.times_at,
         )
 
     async def _relay(self, call: Call, body: Struct | None) -> web.StreamResponse | None:

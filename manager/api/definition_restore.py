@@ -25,7 +25,7 @@ from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
 from shoal.model.api.definition_restore import DefinitionRestoreRequest
 from shoal.model.capabilities import Capability
-from shoal.model.errors import ErrorCode, PermissionDenied, Unimplemented
+from shoal.model.errors import ErrorCode, PermissionDenied
 
 
 class DefinitionRestoreHandlers:
@@ -37,9 +37,7 @@ class DefinitionRestoreHandlers:
         self._ask = partial(agent_http.get, backend.agents)
         self._storages = storages_of(backend)
         self.deployer = Deployer(operations, backend.clock, self._ask)
-        self.nodes: NodeImages | None = None
-        if backend.image_hosts is not None:
-            self.nodes = ImageTransfer(backend.image_hosts, backend.agents)
+        self.nodes: NodeImages = ImageTransfer(backend.image_hosts, backend.agents)
 
     @handles(shoal_routes.DEFINITION_RESTORE_PLAN)
     async def plan(self, call: Call) -> web.StreamResponse:
@@ -77,8 +75,6 @@ class DefinitionRestoreHandlers:
             await require_new_nodes(self._ask, (node,), Capability.APP_DEFINITIONS)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
             return relayed
-        if self.nodes is None:
-            raise Unimplemented("this manager has no access to images")
         recovery = DefinitionRestore(
             operations, backend.clock, self.deployer, self._storages, self.nodes, app, request
         )

@@ -23,7 +23,6 @@ from manager.backup.settings.schedule import check_destination
 from manager.backup.volume_restore.restore_plan import check_request
 from manager.backup.volume_restore.restore_requests import restore_status, start_restore
 from manager.backup.volumes.selection import check_app_name
-from manager.images.hosts import ImageHosts
 from manager.images.transfer import ImageTransfer
 from manager.store.draft import Draft
 from shoal.common.engine_http.call import Call
@@ -53,9 +52,7 @@ class RecreationHandlers:
         self._memory = backend.operations.memory
         self._now = backend.clock.now
         self._storages = storages_of(backend)
-        # The port is only for nodes that download a copy.
-        hosts = ImageHosts(self._memory, backend.agents, port=0)
-        self._images = ImageTransfer(hosts, backend.agents)
+        self._images = ImageTransfer(backend.image_hosts, backend.agents)
         deployer = Deployer(
             self._operations, backend.clock, partial(agent_http.get, backend.agents)
         )

@@ -19,7 +19,7 @@ from manager.view import View, contact_address_of
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import docker_routes, shoal_routes
-from shoal.model.errors import Unavailable
+from shoal.model.errors import FailedPrecondition, Unavailable
 from shoal.model.recreation import RECREATED, Recreation
 from shoal.model.spec.cluster import ClusterSpec, UnlockRequest
 from shoal.model.validate.cluster import raft_warnings
@@ -64,8 +64,10 @@ class SwarmHandlers:
 
     @handles(docker_routes.SWARM_LEAVE)
     async def leave(self, call: Call) -> web.StreamResponse:
-        await self._backend.membership.leave(force=call.flag("force"))
-        return call.empty(200)
+        """Only a node's agent can leave a cluster."""
+        raise FailedPrecondition(
+            "run `docker swarm leave` on the host that should leave the cluster"
+        )
 
     @handles(docker_routes.SWARM_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:

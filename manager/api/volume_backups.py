@@ -170,8 +170,8 @@ class VolumeBackupHandlers:
             nodes = NodeVolumes(self._backend.agents)
             await rights.check_own(self._memory, planned.volumes, nodes)
         if caller_is_limited():
-            writer = self._operations.writer
-            await rights.check_unprivileged(self._memory, planned.volumes, writer)
+            checks = self._operations.checks
+            await rights.check_unprivileged(self._memory, planned.volumes, checks)
         if not request.skip_backup:
             await self._check_present_data_can_be_saved(request, planned.volumes)
         return planned

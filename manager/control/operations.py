@@ -1,7 +1,9 @@
-"""All operations on one cluster's objects, for the API. Built by `manager.__main__`."""
+"""All operations on one cluster's objects, for the API. Built by `manager.wiring`."""
 
 import random
 from collections.abc import Callable
+
+from msgspec import Struct
 
 from manager.audit.stored_log import StoredLog
 from manager.ca.tokens import RandomBytes
@@ -14,7 +16,7 @@ from manager.control.networks import Networks
 from manager.control.nodes import Nodes
 from manager.control.secrets_and_configs import Payloads
 from manager.control.services import Services
-from manager.control.store_writer import StoreWriter
+from manager.control.store_writer import StoreWriter, WriteChecks
 from manager.ingress.service_probes import ProbeService
 from manager.store.encryption import Sealer
 from manager.store.kv import KV
@@ -32,6 +34,22 @@ class RandomSources:
         self.ids = ids
         self.random_bytes = random_bytes
         self.rng = rng
+
+
+class OperationTools(Struct, frozen=True, kw_only=True):
+    """What the operations use besides the store.
+
+    Attributes:
+        checks: returns the checks of roles. They use the operations, and so are built later.
+        read_traffic: returns the load on a service.
+        probe_service: requests a service's URLs and ports on the nodes.
+    """
+
+    clock: Clock
+    random: RandomSources
+    checks: Callable[[], WriteChecks]
+    read_traffic: Callable[[Watched], Traffic]
+    probe_service: ProbeService
 
 
 class Operations:
@@ -52,22 +70,23 @@ class Operations:
         memory: Memory,
         barrier: ReadBarrier,
         sealer: Sealer,
-        clock: Clock,
-        random_sources: RandomSources,
+        tools: OperationTools,
     ) -> None:
+        clock, random_sources = tools.clock, tools.random
         self.me = me
         self.memory = memory
         self.barrier = barrier
         self.store_usage = store.usage
         self.sealer = sealer
         self.ids = random_sources.ids
-        self.read_traffic: Callable[[Watched], Traffic] | None = None
-        """Returns the load on a service; set by the wiring."""
-        self.probe_service: ProbeService
-        """Requests a service's URLs and ports on the nodes; set by the wiring."""
+        self.read_traffic = tools.read_traffic
+        self.probe_service = tools.probe_service
+        self._checks = tools.checks
         self.clock_reports = ClockReports()
         self.audit = StoredLog(store, me, clock)
-        self.writer = writer = StoreWriter(store, memory, barrier, self.ids, self.audit)
+        self.writer = writer = StoreWriter(
+            store, memory, barrier, self.ids, self.audit, tools.checks
+        )
         self.services = Services(
             writer, memory, sealer, clock, random_sources.ids, random_sources.rng
         )
@@ -80,3 +99,7 @@ class Operations:
         )
         self.networks = Networks(writer, memory, clock, random_sources.ids)
         self.payloads = Payloads(writer, memory, sealer, clock, random_sources.ids)
+
+    @property
+    def checks(self) -> WriteChecks:
+        return self._checks()

@@ -1,4 +1,4 @@
-"""Tells `StoreWriter.admit` what the changes of a deploy's plan do not show."""
+"""Tells `WriteChecks.admit` what the changes of a deploy's plan do not show."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager

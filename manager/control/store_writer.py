@@ -8,8 +8,8 @@ written.
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
-from typing import TypeVar
+from collections.abc import Callable, Sequence
+from typing import Protocol, TypeVar
 
 import structlog
 from msgspec.structs import replace
@@ -25,8 +25,6 @@ from manager.store.read_barrier import ReadBarrier
 from manager.view import View
 from shoal.common.aio.pacing import LARGE_BYTES
 from shoal.common.aio.stalls import awake_timeout
-from shoal.common.engine_http.callers import caller_is_limited
-from shoal.model.access.privileges import of_service
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import Unavailable
 from shoal.model.ids import IdSource
@@ -55,18 +53,24 @@ NOT_KNOWN = (
 )
 
 
-async def _admit_admins(_: Sequence[Change]) -> Sequence[Change]:
-    if caller_is_limited():  # the request was queued at the agent while this manager restarted
-        raise Unavailable("the manager is starting; try again", retry_after=1.0)
-    return ()
+class WriteChecks(Protocol):
+    """What roles allow a caller to write. `manager.admission` implements it."""
 
+    async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
+        """Raise if the caller may not make the changes; return records to write with them."""
 
-async def _privileges_in_spec(spec: ServiceSpec) -> list[str]:
-    return list(of_service(spec))
+    async def privileges(self, spec: ServiceSpec) -> list[str]:
+        """Return the host privileges that a service spec needs."""
+
+    def known_privileges(self, view: View, spec: ServiceSpec) -> list[str]:
+        """The same in a given view, by the nodes' last reports: it neither waits nor fails."""
 
 
 class StoreWriter:
-    """Writes the changes that a `Decide` function returns, with their audit entries."""
+    """Writes the changes that a `Decide` function returns, with their audit entries.
+
+    Only a writer of Shoal's own records has no `audit` and no `checks`.
+    """
 
     def __init__(
         self,
@@ -75,19 +79,10 @@ class StoreWriter:
         barrier: ReadBarrier,
         ids: IdSource,
         audit: StoredLog | None = None,
+        checks: Callable[[], WriteChecks] | None = None,
     ) -> None:
         self._audit = audit
-        self.admit: Callable[[Sequence[Change]], Awaitable[Sequence[Change]]] = _admit_admins
-        """Raises if the caller may not make the changes; returns records to write with them.
-
-        Set by the access control layer.
-        """
-        self.privileges: Callable[[ServiceSpec], Awaitable[list[str]]] = _privileges_in_spec
-        """Returns the host privileges that a service spec needs; set together with `admit`."""
-        self.known_privileges: Callable[[View, ServiceSpec], list[str]] = lambda _, spec: list(
-            of_service(spec)
-        )
-        """The same in a given view, by the nodes' last reports: it neither waits nor fails."""
+        self._checks = checks
         self._memory = memory
         self._barrier = barrier
         self._commit = GroupCommit(Commit(store, memory, ids))
@@ -117,7 +112,7 @@ class StoreWriter:
             if not group.changes:
                 return answer
             needed = list(filter(self._memory.find, group.unchanged_objects))
-            if records := await self.admit(group.changes):
+            if self._checks and (records := await self._checks().admit(group.changes)):
                 group = replace(group, changes=(*group.changes, *records))
             async with self._quota.room_for(group):
                 if not all(map(self._memory.find, needed)):

@@ -7,8 +7,6 @@ from typing import Self
 from aiohttp import web
 from typing_extensions import override
 
-from manager.admission.deployer_write_checks import StoreLimits
-from manager.admission.host_resources import HostResources
 from manager.api.backend import Backend
 from manager.gateway import browser_security
 from manager.gateway.authorization import Gateway
@@ -36,12 +34,10 @@ class DashboardServer(TaskOwner):
         super().__init__()
         self._access = access = backend.access
         self._connections = Connections(access.settings, access.domain)
-        hosts = HostResources(backend.access, backend.agents, config)
-        limits = StoreLimits(access, hosts)
-        access.admit_names = limits.admit_names
         # No keep-alive: two users never share a connection to the root socket.
         upstream = UnixClient(LOCAL_API, Path(config.run) / "docker.sock", max_idle=0)
-        self._gateway = Gateway(access, upstream, RequestLimits(upstream, hosts, limits))
+        limits = RequestLimits(upstream, backend.host_resources, backend.checks)
+        self._gateway = Gateway(access, upstream, limits)
         self._webhooks = Webhooks(backend, self._start_task)
         self._http: asyncio.Future[web.Server] = asyncio.get_running_loop().create_future()
 

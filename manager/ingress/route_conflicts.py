@@ -1,7 +1,7 @@
 """Finds the services whose routes a change of another service would affect. Pure.
 
 Any client can set the app label, so it cannot protect a privileged service's routes.
-`manager.admission.deployer_write_checks` refuses a deployer's change that affects such a service.
+`manager.admission` refuses a deployer's change that affects such a service.
 """
 
 from collections.abc import Iterator, Sequence

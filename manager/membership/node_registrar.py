@@ -55,7 +55,7 @@ T = TypeVar("T")
 class NodeRegistrar:
     """Registers joining nodes. Implements `manager.membership.join_listener.JoiningBackend`."""
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - parts of the manager
         self,
         authorities: Authorities,
         memory: Memory,
@@ -64,6 +64,7 @@ class NodeRegistrar:
         clock: Clock,
         ids: IdSource,
         manager_address: str,
+        clock_reports: ClockReports,
     ) -> None:
         self._authorities = authorities
         self._memory = memory
@@ -72,8 +73,7 @@ class NodeRegistrar:
         self._clock = clock
         self._ids = ids
         self._manager_address = manager_address
-        self.clock_reports = ClockReports()
-        """Where the nodes' reports go; the wiring sets those that the diagnosis reads."""
+        self.clock_reports = clock_reports
         self._admitting = asyncio.Lock()  # concurrent admissions would pick the same address
 
     async def roots_pem(self) -> bytes:

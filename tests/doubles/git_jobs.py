@@ -3,12 +3,11 @@
 import asyncio
 import base64
 import hashlib
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
 from typing import Any
 
 import msgspec
 
-from manager.git.controller import Sources
 from shoal.common.engine_http.callers import CALLER, encode_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
@@ -33,7 +32,6 @@ from shoal.model.git.jobs import (
     Untouched,
 )
 from shoal.model.git.reviews import review_app_name
-from tests.controllers import run_controller
 from tests.unit.manager.api.manager_api import Manager
 
 URL = "git@git.test:acme/shop.git"
@@ -67,7 +65,7 @@ class GitServer:
         self._inputs: dict[str, str] = {}
         self._manager, self._api, self._group = manager, api, group
         self._leading: asyncio.Task[None] | None = None
-        manager.backend.run_git_job = self.run
+        manager.outside.run_git_job = self.run
 
     def push(
         self, request: Callable[[], Mapping[str, Any]], branch: str = "main", inputs: str = ""
@@ -83,22 +81,14 @@ class GitServer:
         return [job.work for job in self.jobs if isinstance(job.work, DeployCommit)]
 
     def resign(self) -> None:
-        self._manager.backend.git_sources = lambda: None
+        self._manager.forget_git_sources()
         if self._leading is not None:
             self._leading.cancel()
 
     def elect(self) -> None:
         """Replace the controller, which ends its jobs."""
-        manager = self._manager
-
-        def build(context) -> Callable[[], Awaitable[float | None]]:
-            sources = Sources(manager.operations, manager.clock, context, self.run)
-            manager.backend.git_sources = lambda: sources
-            return sources.reconcile
-
         self.resign()
-        running = run_controller("git sources", manager.kv, manager.memory, build)
-        self._leading = self._group.create_task(running)
+        self._leading = self._group.create_task(self._manager.run_row("git sources"))
 
     async def run(self, job: GitJob) -> AsyncGenerator[GitEvent, None]:
         self.jobs.append(job)

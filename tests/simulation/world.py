@@ -25,6 +25,7 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NetworkID, NodeID, TaskID
 from shoal.model.objects import Cluster, ManagerInfo, Network, Node
 from shoal.model.states import NodeRole
+from tests.doubles.environment import OutsideServices
 from tests.doubles.fake_controller import ContainerEvent
 from tests.doubles.simulated_store import Faults
 from tests.polling import until
@@ -46,7 +47,6 @@ from tests.simulation.jobs import Jobs
 from tests.simulation.managers import Manager
 from tests.simulation.network import LinkFaults
 from tests.simulation.network import Network as Links
-from tests.simulation.outside import OutsideServices
 from tests.simulation.sent_assignments import SentAssignments
 from tests.simulation.store import WitnessedEtcd
 from tests.simulation.subnets import FreeSubnets
@@ -109,7 +109,7 @@ class World:
         self.etcd = WitnessedEtcd(self._new_rng(), self.truth.witness)
         self.truth.stop = self._stop_store
         self.network = Links(self._new_rng(), group)
-        self.outside = OutsideServices()
+        self.outside = OutsideServices(self.network.send_syn)
         self.hosts: dict[NodeID, Host] = {}
         self.managers: dict[NodeID, Manager] = {}
         self._containers = Containers(self.truth, self.hosts)

@@ -95,7 +95,7 @@ class CanaryDecider:
             present = view.service_named(name)
             wanted = version.services.get(name) if version is not None else None
             for spec in filter(None, (present.spec if present else None, wanted)):
-                refuse(f"service {name} has", await self._operations.writer.privileges(spec))
+                refuse(f"service {name} has", await self._operations.checks.privileges(spec))
 
     def _promoted(self, rollout: AppRollout, canaries: Sequence[Canary]) -> list[Canary]:
         version = f"version {rollout.app_version} of {self._app}"

@@ -85,7 +85,7 @@ class AppRemover:
         secrets = [_description(item) for item in _objects(view, app) if item not in objects]
         unused = [item for item in objects if not _is_used_outside(view, app, item)]
         changes: list[Change] = [Delete(item) for item in (*services, *unused)]
-        await self._operations.writer.admit([*changes, *self._recreations()])
+        await self._operations.checks.admit([*changes, *self._recreations()])
         values = read_settings(view, self._operations.sealer, app).values
         variables = [counted(len(values), "stored variable")] if values else []
         return AppRemoval(

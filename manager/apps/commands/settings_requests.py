@@ -184,7 +184,7 @@ class SettingsRequests:
             ]:
                 refuse(
                     f"the {kind} {name} reaches service {key}, which has",
-                    await self._operations.writer.privileges(service.spec),
+                    await self._operations.checks.privileges(service.spec),
                 )
 
     def _variable_notices(

@@ -66,7 +66,7 @@ class Start:
     async def check(self) -> None:
         """Raise unless the caller may change all of the services."""
         steps = self._steps.values()
-        await self._operations.writer.admit(
+        await self._operations.checks.admit(
             [Update(s.before) for s in steps if s.before and s.action is not Action.KEEP]
         )
 

@@ -53,7 +53,7 @@ class Stop:
 
     async def check(self) -> None:
         """Raise unless the caller may stop all of the services."""
-        await self._operations.writer.admit([Update(s) for s in self._services.values()])
+        await self._operations.checks.admit([Update(s) for s in self._services.values()])
 
     async def run(self, send: Send) -> None:
         """Stop the services, sending progress events and then the result."""

@@ -112,11 +112,11 @@ async def withheld_variables(
     """Return what deployers may not read, after these changes of the app's settings."""
     if not (changes or view.keyed(AppSettings, app)):
         return Withheld()
-    writer, privileged = operations.writer, {}
+    checks, privileged = operations.checks, {}
     for spec in [service.spec for service in view.services_of_app(app)]:
         # An admin's command must not depend on the answers of all nodes.
-        if writer.known_privileges(view, spec) or (
-            caller_is_limited() and await writer.privileges(spec)
+        if checks.known_privileges(view, spec) or (
+            caller_is_limited() and await checks.privileges(spec)
         ):
             privileged[spec.name] = spec
     names = await Withholding(operations, view, app, privileged).names(changes)

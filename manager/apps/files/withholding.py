@@ -139,13 +139,13 @@ class Withholding:
         return names, after.private
 
     async def _survey(self, view: View, withheld: Names) -> _Survey:
-        app, sealer, writer = self._app, self._operations.sealer, self._operations.writer
+        app, sealer, checks = self._app, self._operations.sealer, self._operations.checks
         specs = [service.spec for service in view.services_of_app(app)]
         privileged = {
             spec.name
             for spec in specs
             if _can_conceal(spec)
-            if spec.name in self._privileged or writer.known_privileges(view, spec)
+            if spec.name in self._privileged or checks.known_privileges(view, spec)
         }
         sources: Mapping[str, ServiceSource] = {}
         if privileged or withheld.variables:  # most apps need no file read

@@ -117,7 +117,7 @@ class Pipeline:
         plan = await asyncio.to_thread(self._plan, rendered._replace(target=target), now)
         plan = with_revealed(view, plan, withheld, revealed, now)
         with planning(context := PlanContext(is_dry_run, intent.credentials)):
-            await operations.writer.admit(plan.all_changes)
+            await operations.checks.admit(plan.all_changes)
             await check_privileges(before, operations, target, plan)
             await check_prepared(operations, target, plan, context)
         await check_node_versions(self._memory, plan, ask)

@@ -34,12 +34,12 @@ async def check_privileges(
             running = (
                 (step.before.spec, *linked_specs(view, step.before.spec)) if step.before else ()
             )
-            if not [spec for spec in running if await operations.writer.privileges(spec)]:
+            if not [spec for spec in running if await operations.checks.privileges(spec)]:
                 setting = target.unattributed[step.spec.name]
         if setting is None or step.action is Action.KEEP:
             continue
         for spec in (step.spec, *linked_specs(after, step.spec)):
-            if found := await operations.writer.privileges(spec):
+            if found := await operations.checks.privileges(spec):
                 shared = f"a namespace with {spec.name}, which has " * (spec != step.spec)
                 raise PermissionDenied(
                     f"service {short_name(step.spec)} has {shared}{found[0]}, so only"
@@ -69,7 +69,7 @@ async def check_prepared(
             context = context._replace(has_checked_secrets=not with_secrets)
             try:
                 with acting_as(author), planning(context):
-                    await operations.writer.admit(changes)
+                    await operations.checks.admit(changes)
             except PermissionDenied as error:
                 raise PermissionDenied(f"{error}. It would get {setting}") from error
 
@@ -92,5 +92,5 @@ async def sources_of_deployer(
         name: replace(source, project=replace(source.project, **marks))
         for name, source in sources.items()
         if (running := view.service_named(name)) is None
-        or not await operations.writer.privileges(running.spec)
+        or not await operations.checks.privileges(running.spec)
     }

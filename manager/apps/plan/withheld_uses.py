@@ -42,7 +42,7 @@ async def check_withheld(
     for name in target.sources if withheld.names else ():
         spec = target.app.services.get(name, state.release[name].service).spec
         # Only their nodes may know that an unchanged service has a host mount.
-        is_privileged = bool(operations.writer.known_privileges(view, spec)) or (
+        is_privileged = bool(operations.checks.known_privileges(view, spec)) or (
             caller_is_limited() and name in withheld.services
         )
         found = _revealed(view, state, target, spec, withheld, is_privileged=is_privileged)

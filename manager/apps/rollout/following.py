@@ -272,7 +272,7 @@ class Follower:
             return ""
         if canary.result is not None:
             return canary.result.message
-        if read is None or canary.mode is not CanaryMode.AUTOMATIC:
+        if canary.mode is not CanaryMode.AUTOMATIC:
             return progress_detail(canary)
         return progress_detail(canary, read(watched_of(canary, service.spec.name)))
 

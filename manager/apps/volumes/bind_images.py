@@ -74,7 +74,7 @@ class ReusableImages:
 
     async def is_privileged(self, specs: Sequence[ServiceSpec]) -> bool:
         try:
-            return any([await self._operations.writer.privileges(spec) for spec in specs])
+            return any([await self._operations.checks.privileges(spec) for spec in specs])
         except Unavailable:
             return True  # a node did not report whether a volume is a host mount
 

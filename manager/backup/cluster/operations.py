@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 class Backups:
     """Takes and verifies backups on this host.
 
-    Attributes:
+    Args:
         confirm_store: returns once this host's copy of the store was compared with the others.
     """
 
@@ -39,11 +39,12 @@ class Backups:
         data_key: bytes,
         cluster: ClusterID,
         clock: Clock,
+        confirm_store: Callable[[], Awaitable[None]],
     ) -> None:
         self._config = config
         self._view = view
         self._source = (kv, data_key, cluster, clock)
-        self.confirm_store: Callable[[], Awaitable[None]] | None = None
+        self._confirm_store = confirm_store
 
     def _opener(self) -> "OpenStorage":
         """Return the only way in which a manager reaches the places of backups."""
@@ -59,8 +60,7 @@ class Backups:
 
     async def _files_of_confirmed_store(self) -> "BackupFiles":
         files = await self._files()
-        if self.confirm_store is not None:
-            await self.confirm_store()
+        await self._confirm_store()
         return files
 
     def open_volumes(

@@ -200,7 +200,7 @@ class DefinitionRestore:
         return [
             f"service {short_name(spec)} is privileged: it has {first_names(found, _NAMED)}"
             for spec in definition.specs
-            if (found := await self._operations.writer.privileges(spec))
+            if (found := await self._operations.checks.privileges(spec))
         ]
 
     def _beside_the_original(

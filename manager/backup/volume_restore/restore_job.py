@@ -263,7 +263,7 @@ class RestoreJob:
     async def _check_still_wanted(self, volumes: Sequence[RestoredVolume]) -> None:
         """Refuse if a lost node is back with newer data, or a volume's use has changed."""
         if self._restore.by_deployer:
-            await check_unprivileged(self._view, volumes, self._tools.writer)
+            await check_unprivileged(self._view, volumes, self._tools.checks)
         present = {t.key: t for t in targets_of(self._view, self._restore.app)}
         for volume in volumes:
             if volume.lost_node is not None and not is_lost(self._view.node(volume.lost_node)):

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.volume_users import services_using
-from manager.control.store_writer import StoreWriter
+from manager.control.store_writer import WriteChecks
 from manager.view import View
 from shoal.common.engine_http.callers import caller_sees
 from shoal.model.access.privileges import refuse
@@ -26,12 +26,12 @@ def specs_using(view: View, volume: str) -> Iterator[ServiceSpec]:
 
 
 async def check_unprivileged(
-    view: View, volumes: Iterable[RestoredVolume], writer: StoreWriter
+    view: View, volumes: Iterable[RestoredVolume], checks: WriteChecks
 ) -> None:
     for volume in volumes:
         for spec in list(specs_using(view, volume.volume)):
             subject = f"volume {volume.name} is for service {spec.name}, which has"
-            refuse(subject, await writer.privileges(spec))
+            refuse(subject, await checks.privileges(spec))
 
 
 async def check_own(view: View, volumes: Iterable[RestoredVolume], nodes: NodeVolumes) -> None:

@@ -9,7 +9,7 @@ from msgspec import Struct
 from manager.backup.volumes.node_jobs import NodeJobs
 from manager.backup.volumes.node_volumes import NodeVolumes
 from manager.backup.volumes.storages import Storages
-from manager.control.store_writer import StoreWriter
+from manager.control.store_writer import WriteChecks
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from shoal.common.clock import Clock
@@ -25,7 +25,7 @@ MAX_MESSAGE = 1000
 
 
 class JobTools(Struct, frozen=True, kw_only=True):
-    """The store, the storage and the nodes. `writer` only tells which specs are privileged."""
+    """The store, the storage and the nodes. `checks` tells which specs are privileged."""
 
     memory: Memory
     commit: Commit
@@ -33,7 +33,7 @@ class JobTools(Struct, frozen=True, kw_only=True):
     storages: Storages
     node_jobs: NodeJobs
     node_volumes: NodeVolumes
-    writer: StoreWriter
+    checks: WriteChecks
 
     @property
     def cluster_id(self) -> str:

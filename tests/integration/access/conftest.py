@@ -4,7 +4,7 @@ from collections.abc import AsyncIterator
 import pytest
 from aiohttp import ClientSession, UnixConnector
 
-from manager.gateway.listener import limit_writes, listen_when_wanted
+from manager.gateway.listener import listen_when_wanted
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.server import EngineServer
 from shoal.common.host.config import HostConfig
@@ -32,7 +32,6 @@ async def port(
         ClientSession(connector=UnixConnector(str(socket))) as root,
         asyncio.TaskGroup() as group,
     ):
-        limit_writes(manager.backend, config)
         await server.serve_unix(socket)
         listening = group.create_task(listen_when_wanted(manager.backend, config))
         async with ClientSession() as http:

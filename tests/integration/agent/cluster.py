@@ -10,22 +10,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from manager.ca.authority import ClusterAuthority, Subject
-from manager.control.attachments import Attachments
-from manager.control.store_writer import StoreWriter
-from manager.control.waking import Waker
-from manager.dispatcher.assignment_sender import AssignmentSender
-from manager.dispatcher.assignments import DecryptedSecrets
-from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.service import ACCESS, Dispatcher
+from manager.control.operations import RandomSources
+from manager.dispatcher.service import ACCESS
 from manager.dispatcher.sessions import Sessions
-from manager.dispatcher.status import StatusWriter
 from manager.store.commit import Commit
+from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
 from manager.store.memory import Memory
-from manager.store.read_barrier import ReadBarrier
+from manager.wiring import Blueprint, ManagerParts
 from proto.dispatcher_pb2_grpc import add_DispatcherServicer_to_server
 from shoal.common.aio.background_loops import stoppable_group
 from shoal.common.clock import SystemClock
@@ -41,6 +34,7 @@ from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, TaskSpec
 from shoal.model.states import NodeRole, TaskState
+from tests.doubles.environment import OutsideServices
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
 from tests.polling import until
 
@@ -147,32 +141,14 @@ class Lab:
         """Run a dispatcher on its own port."""
         node = NodeID(self.ids.new())
         current = CurrentIdentity(self.identity(node, Role.MANAGER))
-        store = self.etcd.client()
-        manager_lease = ManagerLease(store, random.Random(3))
-        barrier = ReadBarrier(store, self.memory.wait_for)
-        sessions = Sessions(store, self.memory, barrier, manager_lease, node, CLOCK, self.ids)
-        statuses = StatusWriter(store, self.memory, Sealer(b"k" * 32))
-        parts = NetworkAssignments()
-        draining = DrainingUpdates(store, self.memory, sessions, manager_lease, parts, node)
-        writer = StoreWriter(store, self.memory, barrier, self.ids)
-        attachments = Attachments(writer, self.memory, CLOCK)
-        dispatcher = Dispatcher(
-            self.memory,
-            sessions,
-            statuses,
-            AssignmentSender(
-                self.memory,
-                sessions,
-                lambda: DecryptedSecrets({}, lambda secret: b""),
-                draining,
-                parts,
-            ),
-            draining,
-            attachments,
-            Waker(writer, self.memory, CLOCK),
-        )
+        store, rng = self.etcd.client(), random.Random(3)
+        sources = RandomSources(self.ids, rng.randbytes, rng)
+        env = OutsideServices().environment(node, store, self.memory, CLOCK, sources)
+        sealer, blueprint = Sealer(b"k" * 32), Blueprint(controllers=())
+        parts = ManagerParts(Candidate(node, ""), self.memory, sealer, env, blueprint)
+        sessions = parts.sessions
         server = rpc.server(current, ACCESS, CLOCK)
-        add_DispatcherServicer_to_server(dispatcher, server)
+        add_DispatcherServicer_to_server(parts.dispatcher, server)
         port = rpc.bind(server, "127.0.0.1:0", current)
         address = f"127.0.0.1:{port}"
         await self.add_node(node, address)
@@ -180,11 +156,11 @@ class Lab:
         await server.start()
         try:
             async with stoppable_group() as group:
-                group.start(manager_lease.run(), name="presence")
-                group.start(statuses.run(), name="statuses")
-                group.start(draining.run(), name="draining")
+                group.start(parts.lease.run(), name="presence")
+                group.start(parts.statuses.run(), name="statuses")
+                group.start(parts.draining.run(), name="draining")
                 group.start(sessions.run(), name="sessions")
-                await until(lambda: manager_lease.lease is not None)
+                await until(lambda: parts.lease.lease is not None)
                 yield ManagerAddress(node_id=node, address=address), sessions
                 group.stop()
         finally:

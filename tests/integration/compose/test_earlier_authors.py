@@ -6,13 +6,13 @@ from msgspec.structs import replace
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.errors import PermissionDenied
+from tests.integration.compose.settings_app import with_app
 from tests.integration.compose.test_app_rules import forget_ledger
 from tests.integration.compose.test_kept_values import fail_web_with
 from tests.integration.compose.test_stored_secrets import (
     DEPLOYER,
     ON_NETWORK,
     with_networks,
-    with_roles,
 )
 
 OF_ALL_APPS = replace(DEPLOYER, role="deployer")
@@ -20,7 +20,7 @@ PLAIN = "services: {web: {image: 'web:1', environment: [KEY]}}"
 PRIVILEGED = PLAIN.replace("image", "cap_add: [NET_ADMIN], image")
 
 
-@with_roles
+@with_app
 async def test_admin_s_value_is_trusted_beside_a_deployer_s_pending_one(app):
     await app.set(KEY="good")
     await app.deploy(PRIVILEGED)
@@ -32,7 +32,7 @@ async def test_admin_s_value_is_trusted_beside_a_deployer_s_pending_one(app):
     assert app.env("web") == {"KEY": "good"}
 
 
-@with_roles
+@with_app
 async def test_value_of_an_unknown_author_gains_no_privileges(app):
     await app.deploy(PRIVILEGED)
     await app.deploy(PLAIN)
@@ -45,7 +45,7 @@ async def test_value_of_an_unknown_author_gains_no_privileges(app):
         await app.rollback(1)
 
 
-@with_roles
+@with_app
 async def test_value_of_an_unknown_author_keeps_its_privileges(app):
     await app.deploy(PRIVILEGED)
     await app.deploy(PRIVILEGED.replace("web:1", "web:2"))
@@ -57,7 +57,7 @@ async def test_value_of_an_unknown_author_keeps_its_privileges(app):
     assert app.env("web") == {"KEY": "good"}
 
 
-@with_roles
+@with_app
 async def test_value_of_an_unknown_author_reaches_no_other_app(app):
     await with_networks(app)
     await app.deploy(ON_NETWORK.replace("${NET:-shop_own}", "shop_own").replace("LEVEL", "NET"))
@@ -70,7 +70,7 @@ async def test_value_of_an_unknown_author_reaches_no_other_app(app):
         await app.rollback(1)
 
 
-@with_roles
+@with_app
 async def test_admin_s_failed_secret_does_not_vouch_for_a_deployer_s_file(app):
     def with_secret(text):
         return text.replace("image", "secrets: [key], image") + "\nsecrets: {key: {file: key}}"
@@ -85,7 +85,7 @@ async def test_admin_s_failed_secret_does_not_vouch_for_a_deployer_s_file(app):
         await app.deploy(with_secret(PRIVILEGED))
 
 
-@with_roles
+@with_app
 async def test_admin_s_deploy_does_not_vouch_for_the_value_that_it_keeps(app):
     with acting_as(OF_ALL_APPS):
         await app.deploy(PLAIN, shell={"KEY": "other"})
@@ -97,7 +97,7 @@ async def test_admin_s_deploy_does_not_vouch_for_the_value_that_it_keeps(app):
         await app.deploy(PRIVILEGED)
 
 
-@with_roles
+@with_app
 async def test_deployer_s_failed_secret_does_not_reach_a_privileged_service(app):
     await app.deploy(PLAIN)
     fail_web_with(app, "bad")
@@ -137,10 +137,10 @@ def test_deployer_s_secret_that_replaces_a_failed_one_gains_no_privileges(way, s
         with pytest.raises(PermissionDenied, match="which a deployer may have chosen"):
             await app.deploy(head + services, {"key.txt": "admin", ".env": "KEY=admin"})
 
-    with_roles(test)()
+    with_app(test)()
 
 
-@with_roles
+@with_app
 async def test_rollback_returns_a_privileged_service_the_secret_that_it_had(app):
     text = "secrets: {key: {file: key.txt}}\nservices:\n" + WEB % "key"
     text += "  vpn: {image: 'vpn:1', cap_add: [NET_ADMIN], secrets: [%s]}\n"
@@ -152,7 +152,7 @@ async def test_rollback_returns_a_privileged_service_the_secret_that_it_had(app)
     assert app.secrets("vpn") == {"key": b"own"}
 
 
-@with_roles
+@with_app
 async def test_rollback_gives_no_new_privileges_to_a_deployer_s_secret(app):
     text = "secrets: {key: {file: key.txt}}\nservices:\n" + WEB % "key"
     vpn = "  vpn: {image: 'vpn:1', cap_add: ['${CAP:-CHOWN}'], secrets: [%s]}\n"

@@ -6,8 +6,8 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_settings import VariablesChange
 from shoal.model.errors import InvalidArgument, PermissionDenied
 from shoal.model.spec.secrets_and_configs import PayloadSpec
-from tests.integration.compose.settings_app import SettingsApp
-from tests.integration.compose.test_stored_secrets import DEPLOYER, with_roles
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_stored_secrets import DEPLOYER
 from tests.integration.compose.test_variable_uses import UNLIMITED
 from tests.integration.compose.test_withheld_variables import (
     SHOP,
@@ -34,7 +34,7 @@ ADMIN_COMMANDS = {
 @pytest.mark.parametrize("author", [None, UNLIMITED, DEPLOYER])
 @pytest.mark.parametrize("lookup", LOOKUPS)
 def test_deployer_s_value_does_not_select_a_withheld_variable(author, lookup):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await app.set(LOG="info")
         await deployed(app, text := LOOKUPS[lookup])
@@ -67,7 +67,7 @@ def test_deployer_s_value_attaches_no_secret(command, listed, name, value):
         f"secrets: {{own: {{external: true, name: '{name}'}}, root: {{external: true}}}}"
     )
 
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         for secret in ("own", "root"):
             await app.operations.payloads.create_secret(
@@ -84,7 +84,7 @@ def test_deployer_s_value_attaches_no_secret(command, listed, name, value):
     run()
 
 
-@with_roles
+@with_app
 async def test_deployer_s_value_takes_no_domain_of_a_privileged_service(app: SettingsApp):
     await app.deploy(
         "services:\n"
@@ -97,7 +97,7 @@ async def test_deployer_s_value_takes_no_domain_of_a_privileged_service(app: Set
         await app.change(VariablesChange())
 
 
-@with_roles
+@with_app
 async def test_admin_deploys_new_secrets_beside_a_deployer_s_harmless_values(app: SettingsApp):
     with acting_as(UNLIMITED):
         await app.set(TAG="2", PASSWORD="hush")
@@ -116,7 +116,7 @@ async def test_admin_deploys_new_secrets_beside_a_deployer_s_harmless_values(app
 def test_deployer_s_value_selects_no_variable_on_an_admin_s_machine(place, name):
     files = {"compose.yaml": f"services: {{web: {{image: web, {place}}}}}"}
 
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await deployed(app)
         for harmless in ("A=1", "UNSET"):

@@ -24,7 +24,6 @@ from manager.apps.specs.spec_entries import container_of
 from manager.backup.take_over import paused_work
 from manager.backup.volumes.coverage import all_volumes
 from manager.control.secrets_and_configs import secret_bytes
-from manager.gateway.listener import limit_writes
 from manager.reviews.claims import ending
 from manager.reviews.removal import ReviewRemoval
 from manager.reviews.requests import claim_review
@@ -32,7 +31,6 @@ from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.apps.review_deploy import ReviewDeploy
 from shoal.cli.compose.project import ProjectOptions
 from shoal.common.engine_http.callers import acting_as
-from shoal.common.host.config import HostConfig
 from shoal.model.access.api import Role
 from shoal.model.access.records import AppUser
 from shoal.model.api.app_settings import SecretsChange, VariablesChange
@@ -185,7 +183,6 @@ class Reviews:
 
 def with_reviews(test):
     async def run(app: SettingsApp):
-        limit_writes(app.cluster.manager.backend, HostConfig())
         reviews = Reviews(app)
         with patch.object(agent_http, "agent_client", lambda _, node: Agent(reviews, node)):
             await test(reviews)

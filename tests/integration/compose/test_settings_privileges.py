@@ -6,13 +6,12 @@ from msgspec.structs import replace
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_settings import SecretsChange, VariablesChange
 from shoal.model.errors import PermissionDenied
-from tests.integration.compose.settings_app import SettingsApp
+from tests.integration.compose.settings_app import SettingsApp, with_app
 from tests.integration.compose.test_stored_secrets import (
     DEPLOYER,
     ON_NETWORK,
     PRIVILEGED,
     with_networks,
-    with_roles,
 )
 from tests.unit.manager.apps.test_domains import change as add_domain
 
@@ -45,10 +44,10 @@ def test_service_with_a_deployer_s_setting_does_not_become_privileged(change, me
         await app.rollback(1)
         assert app.container("vpn").capability_add
 
-    with_roles(test)()
+    with_app(test)()
 
 
-@with_roles
+@with_app
 async def test_admin_s_pending_value_does_not_vouch_for_the_running_one(app: SettingsApp):
     await app.deploy(PRIVILEGED)
     await app.deploy(UNPRIVILEGED)
@@ -63,7 +62,7 @@ async def test_admin_s_pending_value_does_not_vouch_for_the_running_one(app: Set
         assert app.container("vpn").args != ("sh",)
 
 
-@with_roles
+@with_app
 async def test_deployer_does_not_apply_a_privileged_service_s_pending_value(app: SettingsApp):
     await app.deploy(PRIVILEGED)
     await app.set(MODE="serve", no_deploy=True)
@@ -72,7 +71,7 @@ async def test_deployer_does_not_apply_a_privileged_service_s_pending_value(app:
     assert app.container("vpn").args == ("run",)
 
 
-@with_roles
+@with_app
 async def test_deployer_neither_imports_nor_detaches_a_privileged_setting(app: SettingsApp):
     await app.deploy(PRIVILEGED)
     await app.set("vpn", STRICT="1")
@@ -90,7 +89,7 @@ async def test_deployer_neither_imports_nor_detaches_a_privileged_setting(app: S
             await app.change(replace(request, no_deploy=True))
 
 
-@with_roles
+@with_app
 async def test_deployer_s_files_stay_untrusted_after_a_rollback_to_them(app: SettingsApp):
     text = "services: {web: {image: 'web:1', cap_add: ['${LEVEL:+SYS_ADMIN}']}}"
     with acting_as(replace(DEPLOYER, role="deployer")):
@@ -103,7 +102,7 @@ async def test_deployer_s_files_stay_untrusted_after_a_rollback_to_them(app: Set
     assert (await app.set(LEVEL="debug")).succeeded
 
 
-@with_roles
+@with_app
 async def test_rollback_takes_no_limited_user_s_value_to_another_app(app: SettingsApp):
     await with_networks(app)
     await app.deploy(ON_NETWORK.replace("${NET:-shop_own}", "shop_own").replace("LEVEL", "NET"))
@@ -113,7 +112,7 @@ async def test_rollback_takes_no_limited_user_s_value_to_another_app(app: Settin
         await app.rollback(1)
 
 
-@with_roles
+@with_app
 async def test_limited_user_s_unset_reaches_no_other_app(app: SettingsApp):
     await with_networks(app)
     await app.set(NET="shop_own")

@@ -3,9 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from manager.gateway.listener import limit_writes
 from shoal.common.engine_http.callers import acting_as
-from shoal.common.host.config import HostConfig
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.audit import Caller, CallerKind
 from shoal.model.errors import Conflict, InvalidArgument, PermissionDenied
@@ -26,14 +24,6 @@ services:
   vpn: {image: "vpn:1", cap_add: [NET_ADMIN], command: "${MODE:-run}"}
 """
 DEPLOYER = Caller(kind=CallerKind.PERSON, name="ci", role="deployer of shop")
-
-
-def with_roles(test):
-    async def run(app: SettingsApp) -> None:
-        limit_writes(app.cluster.manager.backend, HostConfig())
-        await test(app)
-
-    return with_app(run)
 
 
 @with_app
@@ -97,7 +87,7 @@ async def test_secret_of_another_owner_is_not_taken_over(app: SettingsApp):
         await app.set_secret(key=b"guess")
 
 
-@with_roles
+@with_app
 async def test_deployer_changes_no_setting_of_a_privileged_service(app: SettingsApp):
     await app.deploy(PRIVILEGED)
     await app.set(MODE="serve")
@@ -116,7 +106,7 @@ async def test_deployer_changes_no_setting_of_a_privileged_service(app: Settings
     assert app.container("vpn").args == ("serve",)
 
 
-@with_roles
+@with_app
 async def test_deployer_s_value_creates_no_privileged_service(app: SettingsApp):
     text = "services: {web: {image: web, cap_add: ['${CAP:-CHOWN}']}}"
     await app.deploy(text.replace(":-CHOWN", ":-"))
@@ -130,7 +120,7 @@ async def test_deployer_s_value_creates_no_privileged_service(app: SettingsApp):
     assert not app.container("web").capability_add
 
 
-@with_roles
+@with_app
 async def test_admin_s_later_deploy_needs_the_admin_s_own_values(app: SettingsApp):
     sidecar = PRIVILEGED + "  side: {image: a, network_mode: 'service:vpn', secrets: [key]}\n"
     with acting_as(DEPLOYER):
@@ -145,7 +135,7 @@ async def test_admin_s_later_deploy_needs_the_admin_s_own_values(app: SettingsAp
     assert (await app.deploy(sidecar)).succeeded
 
 
-@with_roles
+@with_app
 async def test_secret_that_a_deployer_replaced_through_docker_is_not_trusted(app: SettingsApp):
     await app.set_secret(key=b"of the admin")
     (secret,) = app.cluster.memory.secrets()
@@ -156,7 +146,7 @@ async def test_secret_that_a_deployer_replaced_through_docker_is_not_trusted(app
         await app.deploy(PRIVILEGED.replace("cap_add", "secrets: [key], cap_add"))
 
 
-@with_roles
+@with_app
 async def test_deployer_s_value_names_no_file_outside_the_project(app: SettingsApp):
     for keys in ("env_file: '${P}'", "volumes: ['${P}:/x']", "build: '${DERIVED}'"):
         files = {"compose.yaml": f"services: {{web: {{image: a, {keys}}}}}", "in": ""}
@@ -171,7 +161,7 @@ async def test_deployer_s_value_names_no_file_outside_the_project(app: SettingsA
         assert (await app.load(files)).services
 
 
-@with_roles
+@with_app
 async def test_deployer_s_files_do_not_decide_what_an_admin_s_variable_does(app: SettingsApp):
     await app.deploy(PRIVILEGED)
     text = PRIVILEGED.replace("${MODE:-run}", "run${MODE:+ evil}")
@@ -199,7 +189,7 @@ async def with_networks(app: SettingsApp) -> None:
     await app.deploy(ON_NETWORK)
 
 
-@with_roles
+@with_app
 async def test_stored_value_of_a_limited_user_reaches_no_other_app(app: SettingsApp):
     await with_networks(app)
     before = app.cluster.service("web").spec
@@ -212,7 +202,7 @@ async def test_stored_value_of_a_limited_user_reaches_no_other_app(app: Settings
     assert (await app.set(NET="blog_db")).succeeded
 
 
-@with_roles
+@with_app
 async def test_files_of_a_limited_user_take_no_admin_s_value_to_another_app(app: SettingsApp):
     await with_networks(app)
     await app.set(NET="shop_own")
@@ -223,7 +213,7 @@ async def test_files_of_a_limited_user_take_no_admin_s_value_to_another_app(app:
         await app.unset("NET")
 
 
-@with_roles
+@with_app
 async def test_admin_applies_a_limited_user_s_value_that_stays_in_the_app(app: SettingsApp):
     text = "services: {web: {image: 'web:1', command: '${MODE:-run}'}}"
     await app.deploy(text)

@@ -7,7 +7,7 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.app_settings import VariablesChange
 from shoal.model.errors import InvalidArgument, PermissionDenied
 from tests.integration.compose.settings_app import SettingsApp, with_app
-from tests.integration.compose.test_stored_secrets import DEPLOYER, with_roles
+from tests.integration.compose.test_stored_secrets import DEPLOYER
 
 SHOP = """\
 services:
@@ -26,7 +26,7 @@ async def deployed(app: SettingsApp) -> None:
     await app.deploy(SHOP)
 
 
-@with_roles
+@with_app
 async def test_deployer_deploys_without_seeing_privileged_values(app: SettingsApp):
     await deployed(app)
     specs = [app.cluster.service(name).spec for name in ("vpn", "files")]
@@ -44,7 +44,7 @@ async def test_deployer_deploys_without_seeing_privileged_values(app: SettingsAp
     assert not any(setting.pending for setting in (await app.listed()).values())
 
 
-@with_roles
+@with_app
 async def test_deployer_moves_no_withheld_value_to_another_place(app: SettingsApp):
     await deployed(app)
     with acting_as(DEPLOYER):
@@ -58,7 +58,7 @@ async def test_deployer_moves_no_withheld_value_to_another_place(app: SettingsAp
             await app.change(VariablesChange(dotenv="COPY=${VPN}"))
 
 
-@with_roles
+@with_app
 async def test_variable_of_a_secret_needs_the_right_to_change_secrets(app: SettingsApp):
     await deployed(app)
     with acting_as(UNLIMITED):

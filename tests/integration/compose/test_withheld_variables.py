@@ -30,8 +30,8 @@ from shoal.model.changes import Create, Delete
 from shoal.model.errors import ClusterError, InvalidArgument, PermissionDenied
 from shoal.model.objects import Service
 from tests.controllers import run_controller
-from tests.integration.compose.settings_app import SettingsApp
-from tests.integration.compose.test_stored_secrets import DEPLOYER, with_roles
+from tests.integration.compose.settings_app import SettingsApp, with_app
+from tests.integration.compose.test_stored_secrets import DEPLOYER
 from tests.integration.compose.test_variable_uses import UNLIMITED
 from tests.unit.manager.apps.app_cluster import APP
 from tests.unit.manager.apps.test_volume_removal import Nodes, volume
@@ -122,7 +122,7 @@ async def ask(app: SettingsApp, handlers, name: str, body=None, **parts: str):
 @pytest.mark.parametrize("is_of_0_4", [False, True])
 @pytest.mark.parametrize("removal", [shoal_rm, docker_service_rm, deploy_without_vpn])
 def test_variable_stays_withheld_without_its_service(removal, is_of_0_4):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await deployed(app)
         if is_of_0_4:
@@ -144,7 +144,7 @@ def test_variable_stays_withheld_without_its_service(removal, is_of_0_4):
     run()
 
 
-@with_roles
+@with_app
 async def test_variable_stays_withheld_after_a_rollback_to_before_its_service(app):
     await deployed(app, WEB)
     assert await revealed(app) == KEY
@@ -153,7 +153,7 @@ async def test_variable_stays_withheld_after_a_rollback_to_before_its_service(ap
     assert await revealed(app) == STAND_IN
 
 
-@with_roles
+@with_app
 async def test_docker_update_that_makes_the_service_privileged_stores_the_fact(app):
     await deployed(app, UNPRIVILEGED)
     assert await revealed(app) == KEY
@@ -163,14 +163,14 @@ async def test_docker_update_that_makes_the_service_privileged_stores_the_fact(a
     assert await revealed(app) == STAND_IN
 
 
-@with_roles
+@with_app
 async def test_removal_with_the_volumes_ends_the_withholding(app):
     await deployed(app)
     await Nodes(app.cluster, volume("shop_state")).remover.remove()
     assert not [one for one in app.cluster.memory.objects() if "app-withheld/" in one.id]
 
 
-@with_roles
+@with_app
 async def test_deployer_neither_changes_nor_guesses_a_withheld_variable(app):
     await deployed(app)
     await shoal_rm(app)
@@ -179,7 +179,7 @@ async def test_deployer_neither_changes_nor_guesses_a_withheld_variable(app):
             await app.change(VariablesChange(**change))
 
 
-@with_roles
+@with_app
 async def test_value_that_still_runs_stays_withheld_after_a_pending_unset(app):
     await deployed(app)
     await app.unset("VPN", no_deploy=True)
@@ -200,7 +200,7 @@ async def test_value_that_still_runs_stays_withheld_after_a_pending_unset(app):
     ],
 )
 def test_admin_ends_the_withholding_by_giving_the_variable_away(give):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await deployed(app)
         await give(app)
@@ -212,7 +212,7 @@ def test_admin_ends_the_withholding_by_giving_the_variable_away(give):
     run()
 
 
-@with_roles
+@with_app
 async def test_deploy_that_ends_the_withholding_is_a_risky_change(app):
     await deployed(app)
     with pytest.raises(ClusterError, match=r"service web: deployers can read.*VPN"):
@@ -220,7 +220,7 @@ async def test_deploy_that_ends_the_withholding_is_a_risky_change(app):
     assert await revealed(app) == STAND_IN
 
 
-@with_roles
+@with_app
 async def test_shared_variable_is_rotated_after_a_deployer_s_deploy(app):
     await deployed(app, with_entry("VPN"))
     with acting_as(DEPLOYER):
@@ -229,7 +229,7 @@ async def test_shared_variable_is_rotated_after_a_deployer_s_deploy(app):
     assert (app.env("web")["VPN"], await revealed(app)) == ("new", "new")
 
 
-@with_roles
+@with_app
 async def test_deployer_who_knows_the_value_does_not_get_the_next_one(app):
     await deployed(app)
     with acting_as(DEPLOYER):
@@ -239,7 +239,7 @@ async def test_deployer_who_knows_the_value_does_not_get_the_next_one(app):
     assert await revealed(app) == STAND_IN
 
 
-@with_roles
+@with_app
 async def test_deployer_s_docker_rollback_does_not_get_the_next_value(app):
     await deployed(app, with_entry("VPN"))
     shared = app.cluster.service("web").spec
@@ -254,7 +254,7 @@ async def test_deployer_s_docker_rollback_does_not_get_the_next_value(app):
 
 @pytest.mark.parametrize("no_deploy", [False, True])
 def test_deployer_s_reference_does_not_catch_a_value_that_is_stored_later(no_deploy):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await app.deploy(SHOP, shell={"VPN": "of the shell"})
         with acting_as(DEPLOYER):
@@ -269,7 +269,7 @@ def test_deployer_s_reference_does_not_catch_a_value_that_is_stored_later(no_dep
     run()
 
 
-@with_roles
+@with_app
 async def test_admin_s_rollback_to_a_deployer_s_files_gives_them_no_withheld_value(app):
     with acting_as(DEPLOYER):
         await app.deploy(with_entry("COPY=${VPN:-}", WEB))
@@ -279,7 +279,7 @@ async def test_admin_s_rollback_to_a_deployer_s_files_gives_them_no_withheld_val
         await app.rollback(1)
 
 
-@with_roles
+@with_app
 async def test_rollback_of_one_service_gets_no_withheld_value(app):
     with acting_as(DEPLOYER):
         await app.deploy(with_entry("COPY=${VPN:-}", WEB))
@@ -295,7 +295,7 @@ async def test_rollback_of_one_service_gets_no_withheld_value(app):
 
 @pytest.mark.parametrize("place", ["environment: ['A=${VPN}']", "volumes: ['/${VPN}']"])
 def test_dashboard_shows_a_deployer_no_withheld_value(place):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await deployed(app, SHOP + "# ${VPN}\nconfigs: {unused: {content: '${VPN}'}}\n")
         text = f"services:\n  web: {{image: 'web:1', {place}}}\n"
@@ -314,7 +314,7 @@ def test_dashboard_shows_a_deployer_no_withheld_value(place):
     run()
 
 
-@with_roles
+@with_app
 async def test_stand_in_in_the_options_of_another_volume_is_not_replaced(app):
     await deployed(app)
     text = WEB.replace("environment", "volumes: ['data:/data'], environment")
@@ -326,7 +326,7 @@ async def test_stand_in_in_the_options_of_another_volume_is_not_replaced(app):
             await app.deployer.bind_roots(APP, request)
 
 
-@with_roles
+@with_app
 async def test_stored_secret_of_a_removed_privileged_service_is_for_admins(app):
     await app.set_secret(vpn=b"hush")
     await app.deploy(SHOP)
@@ -339,7 +339,7 @@ async def test_stored_secret_of_a_removed_privileged_service_is_for_admins(app):
         assert (await app.deploy(UNPRIVILEGED)).succeeded
 
 
-@with_roles
+@with_app
 async def test_admin_s_import_of_a_deployer_s_listing_keeps_the_value(app):
     await deployed(app)
     with pytest.raises(InvalidArgument, match="is the stand-in"):
@@ -349,14 +349,13 @@ async def test_admin_s_import_of_a_deployer_s_listing_keeps_the_value(app):
 
 @pytest.mark.parametrize("is_of_0_4", [False, True])
 def test_privileged_service_is_removed_from_a_full_store(is_of_0_4):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await deployed(app)
         etcd, memory = app.cluster.manager.etcd, app.cluster.memory
         if is_of_0_4:
             await as_in_0_4(app)
-            parts = SimpleNamespace(operations=app.operations, clock=app.clock)
-            build = partial(app_controllers.withholding, parts)
+            build = partial(app_controllers.withholding, app.cluster.manager)
             async with asyncio.TaskGroup() as group:
                 leading = group.create_task(
                     run_controller("withheld settings", etcd.client(), memory, build)
@@ -374,7 +373,7 @@ def test_privileged_service_is_removed_from_a_full_store(is_of_0_4):
 
 @pytest.mark.parametrize("author", [None, DEPLOYER])
 def test_deployer_goes_on_after_an_admin_s_privileges_were_rolled_back(author):
-    @with_roles
+    @with_app
     async def run(app: SettingsApp) -> None:
         await deployed(app, UNPRIVILEGED)
         if author:
@@ -390,7 +389,7 @@ def test_deployer_goes_on_after_an_admin_s_privileges_were_rolled_back(author):
     run()
 
 
-@with_roles
+@with_app
 async def test_automatic_rollback_reveals_no_value_that_came_with_the_privileges(app):
     await deployed(app, UNPRIVILEGED)
     await app.set(VPN="hush", no_deploy=True)
@@ -401,7 +400,7 @@ async def test_automatic_rollback_reveals_no_value_that_came_with_the_privileges
     assert await revealed(app) == "hush"
 
 
-@with_roles
+@with_app
 async def test_write_reads_no_files_if_no_privileged_service_conceals_a_value(app):
     await deployed(app, SHOP.replace(" secrets: [vpn],", ""))
     with patch.object(uses, "_Tracer", wraps=uses._Tracer) as read:
@@ -409,7 +408,7 @@ async def test_write_reads_no_files_if_no_privileged_service_conceals_a_value(ap
     read.assert_not_called()
 
 
-@with_roles
+@with_app
 async def test_removal_of_a_privileged_owner_does_not_reveal_its_sidecar_s_variable(app):
     sidecar = "  side: {image: side, secrets: [vpn], network_mode: 'service:vpn'}\nsecrets:"
     await deployed(app, SHOP.replace(" secrets: [vpn],", "").replace("secrets:", sidecar))
@@ -417,19 +416,17 @@ async def test_removal_of_a_privileged_owner_does_not_reveal_its_sidecar_s_varia
     assert await revealed(app) == STAND_IN
 
 
-@with_roles
+@with_app
 async def test_removal_during_the_check_of_a_write_leaves_no_service(app):
     await deployed(app, WEB)
-    writer = app.operations.writer
-    admit, removals = writer.admit, [shoal_rm]
+    removals = [shoal_rm]
 
     async def slow_admit(changes):
         is_new = any(isinstance(c, Create) and isinstance(c.object, Service) for c in changes)
         if is_new and removals and not current_plan():
             await removals.pop()(app)
-        return await admit(changes)
 
-    writer.admit = slow_admit
+    app.cluster.manager.checks.observers.append(slow_admit)
     assert not (await app.deploy(WEB + "  side: {image: side, network_mode: host}")).succeeded
     await asyncio.sleep(60)
     assert not removals

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from manager.autoscaling.sleep import Sleep
 from manager.control.secrets_and_configs import secret_bytes
 from manager.control.waking import Waker
-from manager.gateway.listener import limit_writes
 from manager.ingress.traefik_service import proxy_tasks
 from manager.orchestration.control_loop.loop import ControlLoop
 from manager.store.commit import Commit
@@ -19,7 +18,6 @@ from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.host.config import HostConfig
 from shoal.common.random_values import SeededIds
 from shoal.model.api.probes import Probe, ProbeOutcome
 from shoal.model.capabilities import OWN_CAPABILITIES
@@ -59,7 +57,7 @@ class Cluster(AppCluster):
         self._leading: list[asyncio.Task[None]] = []
         self._secrets: dict[str, str] = {}
         manager.operations.certificates.statuses = list  # no issuer runs, so await none
-        manager.operations.probe_service = _probe
+        manager.outside.probe_service = _probe
         manager.agents.connect = serving_agent(self.answer)
 
     async def change_leader(self, gap: float = 0) -> None:
@@ -164,7 +162,6 @@ async def running_cluster() -> AsyncIterator[Cluster]:
         stop_listening = manager.memory.listen(cluster.on_events)
         await cluster.report_sharing()
         await cluster.change_leader()
-        limit_writes(manager.backend, HostConfig())
         await report_abilities(manager, OWN_CAPABILITIES)
         await manager.operations.ingress.turn_on(IngressSpec())
         group.create_task(cluster.canaries.visit())

@@ -16,9 +16,9 @@ from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.ingress.probes import ProbeStatuses
 from shoal.model.traffic import REPORT_SECONDS, NodeTraffic, TrafficQuery
+from tests.doubles.environment import OutsideServices
 from tests.simulation.hosts import Host
 from tests.simulation.network import Network
-from tests.simulation.outside import OutsideServices
 from tests.simulation.releases.traefik import Traefik
 
 _PROBE_SECONDS = 5
@@ -55,7 +55,7 @@ class AgentApis(OutsideServices):
         network: Network,
         group: asyncio.TaskGroup,
     ) -> None:
-        super().__init__()
+        super().__init__(network.send_syn)
         self._hosts = hosts
         self._traefiks = traefiks
         self._network = network

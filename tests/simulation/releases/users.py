@@ -8,7 +8,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.apps.commands.canary_decisions import CanaryDecider
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.removal import AppRemover
@@ -247,5 +246,4 @@ class Developer:
 
 
 def _deployer(manager: Manager) -> Deployer:
-    ask_agent = partial(agent_http.get, manager.env.agents)
-    return Deployer(manager.operations, manager.clock, ask_agent)
+    return Deployer(manager.operations, manager.clock, manager.env.ask_agent)

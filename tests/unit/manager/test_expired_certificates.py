@@ -19,6 +19,7 @@ from manager.ca.authority import DEFAULT_LIFETIME, EtcdAuthority, Subject
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.rotation_steps import single_root_trust
 from manager.ca.tokens import new_tokens
+from manager.control.clock_reports import ClockReports
 from manager.membership.node_registrar import NodeRegistrar
 from manager.membership.own_certificates import OwnCertificates
 from manager.membership.secret_files import ManagerFiles
@@ -88,7 +89,14 @@ async def scene(*nodes: Node) -> AsyncIterator[Scene]:
         authorities = Authorities(store.memory, sealer)
         barrier = ReadBarrier(store.kv, store.memory.wait_for)
         joining = NodeRegistrar(
-            authorities, store.memory, store.commit, barrier, clock, store.ids, "10.0.0.1:2377"
+            authorities,
+            store.memory,
+            store.commit,
+            barrier,
+            clock,
+            store.ids,
+            "10.0.0.1:2377",
+            ClockReports(),
         )
         yield Scene(store, trust, authorities, joining, clock)
 

@@ -69,7 +69,7 @@ async def with_canaries(
     held = _held_steps(view, plan.services)
     await asyncio.to_thread(_check_room, view, plan, held, options, now, operations.ids)
     judged = [step.spec.name for step, _ in held if _is_judged(step)]
-    if judged and not options.preview and operations.read_traffic is not None:
+    if judged and not options.preview:
         await _check_counters(
             view, partial(operations.read_traffic, Watched(service=judged[0]))
         )

@@ -89,7 +89,8 @@ class CanaryGate:
     async def _begin(self, step: ServiceStep) -> None:
         """Write the record and the candidate, if the caller may make the update itself."""
         writer, service = self._operations.writer, self._service(step)
-        await writer.admit((Update(self._with_login(step, replace(service, spec=step.spec))),))
+        update = Update(self._with_login(step, replace(service, spec=step.spec)))
+        await self._operations.checks.admit((update,))
 
         def decide() -> tuple[Group, None]:
             changes = () if self._canary(step) else self._beginning(step, self._rollout())

@@ -3,7 +3,7 @@
 import asyncio
 import io
 import random
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -11,29 +11,33 @@ from typing import Any
 
 import msgspec
 from aiohttp import ClientSession, UnixConnector
+from msgspec.structs import replace
+from typing_extensions import override
 
+from manager.admission.deployer_write_checks import StoreLimits
 from manager.agents import agent_http
 from manager.agents.connector import AgentConnection
+from manager.agents.git_jobs import RunGitJob
 from manager.agents.node_queries import AskAgent
 from manager.api.app import cluster_api
-from manager.api.backend import Backend
-from manager.apps.rollout.controller import Rollouts
+from manager.api.backend import ManagerWithApi
 from manager.ca.authority import ClusterAuthority
 from manager.ca.cluster_secrets import ClusterSecrets, seal_secrets
 from manager.ca.tokens import new_tokens
 from manager.control.networks import ingress_network
-from manager.control.operations import Operations, RandomSources
-from manager.controller_runner import Context, Reconcile
-from manager.images.hosts import ImageHosts
+from manager.control.operations import RandomSources
+from manager.controllers import CONTROLLERS
+from manager.ingress.service_probes import ProbeService
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.commit import Commit
+from manager.store.election import Candidate
 from manager.store.encryption import Sealer
-from manager.store.feed import Feed
 from manager.store.kv import Put
 from manager.store.memory import Memory
 from manager.store.read_barrier import ReadBarrier
-from shoal.common.clock import Clock, SystemClock
+from manager.wiring import Blueprint
+from shoal.common.clock import Clock, SystemClock, monotonic
 from shoal.common.engine_http.callers import forwarded_caller
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
@@ -54,9 +58,12 @@ from shoal.model.objects import (
 from shoal.model.spec.node import NodeSpec
 from shoal.model.spec.task import Platform, Resources
 from shoal.model.states import NodeRole, NodeState
+from shoal.model.traffic import REPORT_SECONDS, NodeTraffic
 from tests.controllers import run_controller
+from tests.doubles.environment import OutsideServices
 from tests.doubles.probes import probe_by_image
 from tests.doubles.simulated_store import SimulatedEtcd, SimulatedKV
+from tests.simulation.app_model.connections import serving_agent
 
 ME = NodeID("m1" + "0" * 23)
 MANAGER2 = NodeID("m2" + "0" * 23)
@@ -76,61 +83,97 @@ class FakeAgents:
             raise Unavailable(f"node {node} does not answer")
         return AgentConnection(*await asyncio.open_unix_connection(self.sockets[node]))
 
+    def list_no_volumes(self) -> None:
+        """Let all agents answer only the checks of roles, which ask for volumes."""
 
-class FakeMembership:
-    """Records the requests to leave the cluster."""
+        async def answer(node: NodeID, path: str, _headers: object) -> tuple[int, bytes]:
+            if path == "/volumes":
+                return 200, b'{"Volumes": []}'
+            return 503, encode({"message": f"node {node} does not answer"})
+
+        self.connect = serving_agent(answer)
+
+
+class Outside(OutsideServices):
+    """The parts of the environment that a test may replace while its manager runs."""
 
     def __init__(self) -> None:
-        self.forced: list[bool] = []
+        super().__init__()
+        self.connector = FakeAgents()
+        self.ask_agent: AskAgent = partial(agent_http.get, self.connector)
+        self.probe_service: ProbeService = probe_by_image
+        self.run_git_job: RunGitJob | None = None
+        self.traffic: dict[NodeID, NodeTraffic] = {}  # reported while `Manager.traffic` runs
 
-    async def leave(self, *, force: bool) -> None:
-        self.forced.append(force)
+    @override
+    def agents(self, _manager: NodeID) -> FakeAgents:
+        return self.connector
+
+    @override
+    async def follow_traffic(self, _manager, node, _query, receive) -> None:
+        while True:
+            receive(replace(self.traffic.get(node, NodeTraffic()), at=monotonic()))
+            await asyncio.sleep(REPORT_SECONDS)
 
 
-class Manager:
-    """One manager and its store."""
+class ObservedChecks(StoreLimits):
+    """The product's checks. Each check of changes first awaits the `observers`."""
+
+    def __init__(self, *parts: Any) -> None:
+        super().__init__(*parts)
+        self.observers: list[Callable[[Sequence[Change]], Awaitable[object]]] = []
+
+    @override
+    async def admit(self, changes: Sequence[Change]) -> Sequence[Change]:
+        for observe in self.observers:
+            await observe(changes)
+        return await super().admit(changes)
+
+
+class Manager(ManagerWithApi):
+    """One manager with the product's wiring, and its store. Tests start what they need."""
+
+    kv: SimulatedKV
+    checks: ObservedChecks
 
     def __init__(self, timeout: float, clock: Clock | None = None) -> None:
         self.etcd = SimulatedEtcd(random.Random(1))
-        self.kv: SimulatedKV = self.etcd.client()
-        self.memory = Memory()
-        self.barrier = ReadBarrier(self.kv, self.memory.wait_for, timeout=timeout)
-        self.clock = clock or SystemClock()
-        self.agents = FakeAgents()
-        self.membership = FakeMembership()
-        self.sealer = Sealer(b"k" * 32)
-        self.operations = Operations(
-            ME,
-            self.kv,
-            self.memory,
-            self.barrier,
-            self.sealer,
-            self.clock,
-            RandomSources(SeededIds(7), random_bytes, random.Random(7)),
-        )
-        self.operations.probe_service = probe_by_image
-        self.feed = Feed(self.kv, self.memory, random.Random(1))
-        self.backend = Backend(
-            self.operations, lambda: ME, self.agents, self.membership, self.clock
-        )
-        self.ask_agent: AskAgent = partial(agent_http.get, self.agents)
+        self.outside = outside = Outside()
+        self.agents = outside.connector
         self.leading: asyncio.Task[None] | None = None
-        self.dns: dict[str, set[str]] = {}
-        self.backend.resolve = self._resolve
-        self.backend.image_hosts = ImageHosts(self.memory, self.agents, 7946)
+        memory, sources = Memory(), RandomSources(SeededIds(7), random_bytes, random.Random(7))
+        env = outside.environment(
+            ME, self.etcd.client(), memory, clock or SystemClock(), sources
+        )
+        run_git_job = env.run_git_job
+        env = replace(
+            env,
+            ask_agent=lambda *given, **named: outside.ask_agent(*given, **named),
+            probe_service=lambda service: outside.probe_service(service),
+            run_git_job=lambda job: (outside.run_git_job or run_git_job)(job),
+        )
+        blueprint = Blueprint(
+            controllers=(), barrier=partial(ReadBarrier, timeout=timeout), checks=ObservedChecks
+        )
+        super().__init__(Candidate(ME, ""), memory, Sealer(b"k" * 32), env, blueprint)
 
-    async def _resolve(self, name: str) -> set[str]:
-        return self.dns.get(name, set())
+    async def run_row(self, name: str) -> None:
+        """Run a controller as the product builds it, without a fence, until cancelled."""
+        (row,) = (row for row in CONTROLLERS if row.name == name)
+        await run_controller(name, self.kv, self.memory, partial(row.build, self))
 
     async def run_rollouts(self) -> None:
         """Carry rollouts out as the leader does; `leading` is the task that runs this."""
+        await self.run_row("rollouts")
 
-        def build(context: Context) -> Reconcile:
-            return Rollouts(
-                self.operations, self.clock, context, lambda *given: self.ask_agent(*given)
-            ).reconcile
+    def forget_git_sources(self) -> None:
+        """A controller without a fence would count as active even after it was cancelled."""
+        self.git_sources = None
 
-        await run_controller("rollouts", self.kv, self.memory, build)
+    async def name_leader(self, node: NodeID) -> None:
+        """Let the store name another leader, in the same epoch."""
+        stored = await self.kv.txn((), (_leader(node),))
+        await self.memory.wait_for(stored.revision)
 
     def router(self) -> Router:
         return cluster_api(self.backend)
@@ -186,6 +229,12 @@ async def _found(made: Manager) -> None:
     )
     for node in nodes:
         await describe(made, node.id)
+    await made.kv.txn((), (_leader(ME),))
+
+
+def _leader(node: NodeID) -> Put:
+    candidate = Candidate(node, "", runs_rollouts=True, runs_shutdowns=True)
+    return Put(keys.LEADER_KEY, msgspec.json.encode(candidate))
 
 
 def node_of(node: NodeID, *, manager: bool = False) -> Node:

@@ -313,15 +313,16 @@ async def test_info_warns_about_fullest_store_member(tmp_path: Path) -> None:
         assert "docker config rm" in warning
 
 
-async def test_info_reports_swarm_state_and_leave_is_forwarded(tmp_path: Path) -> None:
+async def test_info_reports_swarm_state_and_leave_is_left_to_the_agent(tmp_path: Path) -> None:
     async with manager_api(tmp_path, timeout=0.2) as (manager, client):
         info = await client.get("/internal/info")
         assert info["Swarm"]["NodeID"] == ME
         assert (info["Swarm"]["Nodes"], info["Swarm"]["Managers"]) == (3, 2)
         assert info["Swarm"]["ControlAvailable"] is True
         assert "two-manager" in info["Warnings"][0]
-        assert (await client.ask("POST", "/swarm/leave?force=1"))[0] == 200
-        assert manager.membership.forced == [True]
+        status, refusal = await client.ask("POST", "/swarm/leave?force=1")
+        assert status == 400
+        assert "run `docker swarm leave` on the host" in refusal["message"]
         manager.kv.reachable = False
         info = await client.get("/internal/info")
         assert "does not have a leader" in info["Swarm"]["Error"]

@@ -15,7 +15,6 @@ from shoal.common.engine_http.server import EngineServer
 from shoal.model.api.shoal_routes import HOST_LOG_SEARCH
 from shoal.model.errors import Unavailable
 from shoal.model.logs.search import LogEntry, LogPage, LogSearch
-from shoal.model.store_usage import StoreUsage
 from tests.unit.manager.api.manager_api import WORKER, manager_api
 
 
@@ -95,7 +94,7 @@ async def test_invalid_query_is_rejected_with_reason(tmp_path: Path) -> None:
 
 
 async def test_manager_without_store_omits_cluster_metrics(tmp_path: Path) -> None:
-    async def no_answer() -> StoreUsage:
+    def no_answer(_member: int) -> int:
         raise Unavailable("etcd does not answer")
 
     async with manager_api(tmp_path) as (manager, client):
@@ -103,4 +102,4 @@ async def test_manager_without_store_omits_cluster_metrics(tmp_path: Path) -> No
             values = {name: value for name, value, *_ in await client.get("/internal/metrics")}
             assert values["manager_has_quorum"] == values["manager_is_leader"] == has_quorum
             assert ("cluster_node_ready" in values) == has_quorum
-            manager.operations.store_usage = no_answer
+            manager.etcd.files.size = no_answer

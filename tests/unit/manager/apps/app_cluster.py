@@ -105,7 +105,7 @@ class AppCluster:
         # Returns the status that a task gets instead of starting, if any.
         self.start_fault: Callable[[Task], TaskStatus | None] = lambda _: None
         self._deployer = Deployer(manager.operations, manager.clock, self.answer)
-        manager.ask_agent = self.answer
+        manager.outside.ask_agent = self.answer
         self.remover = AppRemover(manager.operations, manager.clock, APP)
         self._agents = agents
         self._started: set[TaskID] = set()

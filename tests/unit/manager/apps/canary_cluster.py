@@ -9,12 +9,10 @@ from msgspec.structs import replace
 from manager.apps.commands.canary_decisions import CanaryDecider
 from manager.apps.rollout.canary.controller import Canaries, CanaryTools
 from manager.apps.rollout.following import Follower
-from manager.gateway.listener import limit_writes
 from manager.ingress.traefik_service import CAPABLE_LABEL
 from manager.store import keys
 from manager.store.codec import encode
 from manager.store.kv import Put
-from shoal.common.host.config import HostConfig
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.canary.records import Canary
 from shoal.model.capabilities import OWN_CAPABILITIES
@@ -162,7 +160,6 @@ def with_canaries(test: Callable[[CanaryCluster], Awaitable[None]]) -> Callable[
 
     async def run(shop: AppCluster) -> None:
         manager = shop.manager
-        limit_writes(manager.backend, HostConfig())
         await turn_on_ingress(manager)
         async with asyncio.TaskGroup() as group:
             cluster = CanaryCluster(shop, group)

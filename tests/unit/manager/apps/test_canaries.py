@@ -25,7 +25,7 @@ from shoal.model.errors import (
 )
 from shoal.model.ingress.routes import routes_of
 from shoal.model.rollouts import AppRollout
-from shoal.model.traffic import Traffic
+from shoal.model.traffic import NodeTraffic
 from tests.builders import make_spec
 from tests.unit.manager.api.manager_api import ME
 from tests.unit.manager.apps.app_cluster import APP, EXIT, after, project
@@ -243,10 +243,12 @@ async def test_candidate_gives_its_room_to_the_update(cluster: CanaryCluster):
 
 @with_canaries
 async def test_share_is_refused_while_traefik_does_not_count_it(cluster: CanaryCluster):
-    cluster.shop.manager.operations.read_traffic = lambda _: Traffic(without_sides=(ME,))
+    cluster.shop.manager.outside.traffic[ME] = NodeTraffic(lacks_sides=True)
+    watching = cluster.group.create_task(cluster.shop.manager.traffic.run())
     with pytest.raises(FailedPrecondition, match=r"Traefik on m1 .* --force shoal-ingress"):
         await held(cluster)
     assert (await held(cluster, PREVIEW)).is_held
+    watching.cancel()
 
 
 @with_canaries

@@ -197,8 +197,8 @@ async def test_refusals_name_the_cause_and_store_nothing(cluster: AppCluster) ->
 async def test_list_compares_dns_records_with_the_nodes(cluster: AppCluster) -> None:
     made = cluster.manager
     await cluster.deploy(project(web=web(domain="a.test,b.test,c.test/x,d.test,*.e.test")))
-    made.dns |= {"a.test": {"10.0.0.1"}, "b.test": {"10.0.0.1", "2001:db8::1"}}
-    made.dns |= {"c.test": {"192.0.2.1"}, "any-name.e.test": {"10.0.0.1"}}
+    made.outside.addresses |= {"a.test": {"10.0.0.1"}, "b.test": {"10.0.0.1", "2001:db8::1"}}
+    made.outside.addresses |= {"c.test": {"192.0.2.1"}, "any-name.e.test": {"10.0.0.1"}}
     rows = listing.domains_of_app(cluster.memory, APP)
     found = await listing.checked(cluster.memory, rows, made.backend.resolve, made.clock.now())
     checks = {row.name: row.dns for row in found.domains}

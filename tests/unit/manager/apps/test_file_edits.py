@@ -4,6 +4,7 @@ from unittest.mock import AsyncMock, patch
 
 from msgspec.structs import replace
 
+from manager.admission.deployer_write_checks import StoreLimits
 from manager.apps.volumes.bind_mounts import Images
 from shoal.model.apps.project_binds import MAX_KEPT_UNTRACKED_BYTES, content_digest, file_images
 from shoal.model.apps.sent_files import EditReport, FileNames, SentFiles
@@ -104,7 +105,7 @@ async def test_deployer_gets_no_digests_of_a_privileged_services_files(
     app = await written(shop)
     with (
         patch("manager.apps.volumes.project_binds.caller_is_limited", return_value=True),
-        patch.object(shop.manager.operations.writer, "privileges", AsyncMock()) as privileges,
+        patch.object(StoreLimits, "privileges", AsyncMock()) as privileges,
     ):
         for found, sent in (([], (SentFiles(),)), (["a bind mount"], ())):
             privileges.return_value = found

@@ -13,7 +13,11 @@ from shoal.model.api.host_paths import PathKind, PathState
 from shoal.model.api.volume_transfer import HoldRequest
 from shoal.model.apps.placement import AppPlacement
 from shoal.model.audit import Caller, CallerKind
-from shoal.model.errors import FailedPrecondition, InvalidArgument, Unavailable
+from shoal.model.errors import (
+    FailedPrecondition,
+    InvalidArgument,
+    PermissionDenied,
+)
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, simulated
 from tests.unit.manager.apps.placed_apps import (
     ALL,
@@ -304,7 +308,7 @@ async def test_app_of_version_0_2_is_pinned_where_it_runs(shop: AppCluster) -> N
 @simulated
 async def test_deployer_cannot_probe_host_paths(shop: AppCluster) -> None:
     deployer = Caller(kind=CallerKind.PERSON, name="ci", role="deployer")
-    with acting_as(deployer), pytest.raises(Unavailable):  # from the writer's admission check
+    with acting_as(deployer), pytest.raises(PermissionDenied, match="host mount /srv/data"):
         await shop.plan(DATABASE)
     assert shop.node_files.requests == 0
 

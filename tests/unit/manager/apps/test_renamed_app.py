@@ -1,7 +1,5 @@
 """A project that is deployed under a new name."""
 
-import asyncio
-
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.apps.records import ProjectOrigin
 from shoal.model.audit import Caller, CallerKind
@@ -42,7 +40,7 @@ async def test_other_projects_and_apps_without_data_are_no_rename(shop: AppClust
 @simulated
 async def test_limited_user_learns_nothing_of_other_apps(shop: AppCluster) -> None:
     await shop.deploy(database(), "old", origin=HERE)
-    shop.manager.operations.writer.admit = lambda _: asyncio.sleep(0, ())  # no gateway
+    shop.manager.agents.list_no_volumes()
     for apps, count in (("shop", 0), ("old,shop", 1)):
         with acting_as(Caller(kind=CallerKind.PERSON, name="ci", role=f"deployer of {apps}")):
             assert len(await shop.risks(database(), origin=HERE)) == count

@@ -124,7 +124,7 @@ def test_version_superseded_during_its_check_counts_if_it_responded(outcome, res
     async def run(shop: AppCluster) -> None:
         await shop.deploy(project(web="web:1"))
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(shop.manager.operations, "probe_service", probe)
+            patch.setattr(shop.manager.outside, "probe_service", probe)
             await leave_at_check(shop, project(web="web:2"))
             await leave(shop, project(web="web:3"))
         await asyncio.sleep(60)
@@ -162,7 +162,7 @@ async def test_failed_fix_is_not_rolled_back_to_a_silent_version(shop: AppCluste
 async def test_version_that_responds_late_has_worked(shop: AppCluster) -> None:
     await shop.deploy(project(web="web:1"))
     await leave_at_check(shop, project(web="silent"))
-    shop.manager.operations.probe_service = lambda _: asyncio.sleep(0, [])
+    shop.manager.outside.probe_service = lambda _: asyncio.sleep(0, [])
     await asyncio.sleep(30)
     await shop.deploy(project(web="crash"))
     await shop.rollback()

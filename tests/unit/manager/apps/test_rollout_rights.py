@@ -5,7 +5,6 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
-from manager.access.app_images import ImageRights
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import OidcSpec, Role
 from shoal.model.access.records import SETTINGS_NAME, AppUser, OidcProvider, User
@@ -33,9 +32,7 @@ def caller(role: Role, *apps: str, name: str = "ann", via: str = "tcp") -> Calle
 
 
 async def add_deployer_of_shop(shop: AppCluster) -> None:
-    manager = shop.manager
-    manager.backend.access.images = ImageRights(manager.operations, manager.clock, shop.answer)
-    await manager.create(account(*OF_SHOP))
+    await shop.manager.create(account(*OF_SHOP))
 
 
 async def change_account(shop: AppCluster, before: User, after: User | None) -> None:
@@ -63,7 +60,6 @@ async def change_account(shop: AppCluster, before: User, after: User | None) -> 
 def test_rollout_stops_when_its_caller_loses_rights(before, after, goes_on: bool) -> None:
     @simulated
     async def run(shop: AppCluster) -> None:
-        shop.manager.operations.writer.admit = lambda _: asyncio.sleep(0, ())
         await shop.manager.create(account(*before))
         with acting_as(caller(*before)):
             await leave(shop, CHAIN)

@@ -323,13 +323,12 @@ def test_wrong_clock_of_a_node_neither_delays_nor_fails_a_deploy(hours):
 
 async def admit_slowly(_):
     await asyncio.sleep(3)
-    return ()
 
 
 @simulated
 async def test_timeout_does_not_count_the_wait_for_the_writes_of_other_services(shop):
     await shop.deploy(project(**dict.fromkeys("abcde", "web:1")))
-    shop.manager.operations.writer.admit = admit_slowly
+    shop.manager.checks.observers.append(admit_slowly)
     deploy = shop.start(shop.deploy(project(**dict.fromkeys("abcde", "web:2")), timeout=10))
     with shop.memory.woken_by(Service) as changed:
         while shop.images()["d"] != "web:2":
@@ -343,7 +342,7 @@ async def test_timeout_does_not_count_the_wait_for_the_writes_of_other_services(
 
 @simulated
 async def test_service_may_become_a_job_while_others_are_still_written(shop):
-    shop.manager.operations.writer.admit = admit_slowly
+    shop.manager.checks.observers.append(admit_slowly)
     assert (await shop.deploy(project(a="once", b="web", c="web"))).succeeded
     assert "service a exited with status 0" in shop.notices
 

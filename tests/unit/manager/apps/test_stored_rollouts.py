@@ -9,7 +9,6 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from manager.apps.rollout.controller import Rollouts
 from manager.apps.rollout.shell import Shell
 from manager.control.credentials import registry_auth_of
 from manager.ingress.traefik_service import CAPABLE_LABEL, proxy_service
@@ -24,7 +23,6 @@ from shoal.model.formats.registry_auth import RegistryAuth, decode_auth
 from shoal.model.ingress.settings import IngressSettings
 from shoal.model.objects import EngineDescription, NodeReport, Service, Task
 from shoal.model.rollouts import AppRollout
-from tests.controllers import run_controller
 from tests.unit.manager.apps.app_cluster import APP, AppCluster, after, project, simulated
 
 DEPLOYER = Caller(kind=CallerKind.PERSON, name="ann", role="deployer")
@@ -193,11 +191,10 @@ async def test_new_leader_has_the_logins_of_both_images(shop: AppCluster) -> Non
 async def test_leader_writes_as_the_caller(shop: AppCluster) -> None:
     callers = set()
 
-    async def admit(changes: Any) -> tuple[()]:
+    async def admit(changes: Any) -> None:
         callers.add(current_caller())
-        return ()
 
-    shop.manager.operations.writer.admit = admit
+    shop.manager.checks.observers.append(admit)
     with acting_as(DEPLOYER):
         await leave(shop, CHAIN)
     await asyncio.sleep(60)
@@ -207,7 +204,6 @@ async def test_leader_writes_as_the_caller(shop: AppCluster) -> None:
 @simulated
 async def test_first_domain_turns_the_ingress_on_only_for_an_admin(shop: AppCluster) -> None:
     await allow_ingress(shop)
-    shop.manager.operations.writer.admit = lambda _: asyncio.sleep(0, ())
     document = project(web={"image": "slow", "x-shoal-domain": "shop.test:80"})
     with acting_as(DEPLOYER):
         await leave(shop, document, email="")
@@ -230,15 +226,10 @@ async def test_receiving_manager_stands_in_only_for_an_old_leader(shop: AppClust
         await manager.kv.txn((), (DeleteRange(keys.LEADER_KEY),))
         await manager.kv.txn((), (Put(keys.LEADER_KEY, leader),))
 
-    def build(context):
-        rollouts = Rollouts(manager.operations, manager.clock, context, shop.answer)
-        return rollouts.reconcile_for_old_leader
-
     old, new = b'{"id":"m2","address":""}', json.encode(Candidate("m2", "", runs_rollouts=True))
     manager.leading.cancel()
     async with asyncio.TaskGroup() as group:
-        row = "rollouts for an old leader"
-        running = group.create_task(run_controller(row, manager.kv, shop.memory, build))
+        running = group.create_task(manager.run_row("rollouts for an old leader"))
         await elect(old)
         await leave(shop, CHAIN)
         await elect(new)

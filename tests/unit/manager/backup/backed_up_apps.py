@@ -218,8 +218,8 @@ class BackedUpApps:
     def __init__(self, cluster: AppCluster, group: asyncio.TaskGroup, storage: Storage) -> None:
         self.cluster, self.manager, self.memory = cluster, cluster.manager, cluster.memory
         self.storage, self.disks = storage, Disks(cluster.manager)
-        self.manager.backend.backups = SimpleNamespace(open_volumes=storage.opened)
-        self.manager.operations.writer.admit = lambda _: asyncio.sleep(0, ())  # no gateway
+        self.manager.env.backups.open_volumes = storage.opened
+        self.manager.agents.list_no_volumes()
         self.handlers = VolumeBackupHandlers(self.manager.backend)
         self.now = self.manager.clock.now
         self._group = group
@@ -236,7 +236,7 @@ class BackedUpApps:
                 storages=Storages(manager.memory, manager.sealer, self.storage.opened),
                 node_jobs=self.disks,
                 node_volumes=self.disks,
-                writer=manager.operations.writer,
+                checks=manager.checks,
             )
             return VolumeBackups(tools, context.jobs).reconcile
 

@@ -10,10 +10,8 @@ from manager.apps.records.settings import read_settings
 from manager.apps.volumes.bind_mounts import with_mounts
 from manager.backup.definitions.definition import decoded, read_definition
 from manager.control.credentials import registry_auth_of
-from manager.gateway.listener import limit_writes
 from manager.view import adopted_volumes, is_stopped
 from shoal.common.engine_http.callers import acting_as
-from shoal.common.host.config import HostConfig
 from shoal.model.access.records import DeployerSidecar, PrivateRouteNames
 from shoal.model.api import shoal_routes
 from shoal.model.api.route import ADMIN
@@ -442,7 +440,6 @@ async def test_members_of_a_cluster_are_restored_on_different_nodes(place) -> No
 @with_place
 async def test_variable_stays_withheld_without_its_privileged_service(place) -> None:
     async with defined_apps(place) as old:
-        limit_writes(old.apps.manager.backend, HostConfig())
         await withheld.deployed(old.shop)
         await withheld.deploy_without_vpn(old.shop)
         await old.schedule()

@@ -39,7 +39,7 @@ class Cluster:
         self.apps, self.handlers = apps, BackupHandlers(apps.manager.backend)
         self.keys, self.is_old, self.can_delete = {"secret"}, False, True
         self._passphrase = ""
-        apps.manager.backend.backups.open_volumes = self._opened
+        apps.manager.env.backups.open_volumes = self._opened
 
     @asynccontextmanager
     async def _opened(self, source, _mark):

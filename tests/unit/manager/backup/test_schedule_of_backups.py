@@ -229,7 +229,7 @@ async def test_file_that_a_command_asked_for_stays_seven_days(tmp_path: Path) ->
     async with running_manager() as manager:
         memory, wanted = manager.memory, request(str(tmp_path), "@daily", keep=1)
         backups = Backups(
-            SimpleNamespace(hostname="m1"), memory, manager.kv, KEY, CLUSTER, clock
+            SimpleNamespace(hostname="m1"), memory, manager.kv, KEY, CLUSTER, clock, AsyncMock()
         )
         commit = Commit(manager.kv, memory, SystemIds())
         controller = ScheduledBackups(memory, commit, backups.save, clock, no_images())

@@ -57,7 +57,7 @@ class Recreated:
         self.apps, self.handlers = apps, BackupHandlers(apps.manager.backend)
         self.repository = apps.storage.repositories["shop_data"]
         self.files = {"/backups": [apps.now()]}
-        apps.manager.backend.backups.times_at = self._times_at
+        apps.manager.env.backups.times_at = self._times_at
 
     @classmethod
     async def of(cls, apps) -> "Recreated":
@@ -239,7 +239,7 @@ async def test_storage_refuses_writes_until_the_take_over_and_keeps_later_files(
     async with running_manager() as manager:
         memory, clock, wanted = manager.memory, manager.clock, request(str(tmp_path), keep=1)
         config = SimpleNamespace(state=str(tmp_path / "state"), hostname="m1")
-        backups = Backups(config, memory, manager.kv, KEY, CLUSTER, clock)
+        backups = Backups(config, memory, manager.kv, KEY, CLUSTER, clock, AsyncMock())
         commit = Commit(manager.kv, memory, SystemIds())
         controller = ScheduledBackups(memory, commit, backups.save, clock, no_images())
         group = set_schedule(memory, wanted, manager.sealer, at(0))

@@ -8,27 +8,20 @@ from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
+from typing_extensions import override
 
 from agent.cluster.assignments import NOTHING, merge
-from manager.control.attachments import Attachments
-from manager.control.store_writer import StoreWriter
-from manager.control.waking import Waker
-from manager.dispatcher.assignment_sender import AssignmentSender
+from manager.control.operations import RandomSources
 from manager.dispatcher.assignments import DecryptedSecrets
-from manager.dispatcher.draining_updates import DrainingUpdates
-from manager.dispatcher.manager_lease import ManagerLease
-from manager.dispatcher.network_assignments import NetworkAssignments
-from manager.dispatcher.service import Dispatcher
-from manager.dispatcher.sessions import Sessions
-from manager.dispatcher.status import StatusWriter
 from manager.store.codec import encode
 from manager.store.commit import Commit
+from manager.store.election import Candidate
 from manager.store.encryption import Sealer
 from manager.store.feed import Feed
 from manager.store.keys import ROOT, status_key
 from manager.store.kv import Prefix, Put
 from manager.store.memory import Memory
-from manager.store.read_barrier import ReadBarrier
+from manager.wiring import Blueprint, ManagerParts
 from proto import dispatcher_pb2
 from proto.convert import from_message, to_message
 from shoal.common.aio.background_loops import StoppableGroup, stoppable_group
@@ -51,6 +44,7 @@ from shoal.model.objects import (
 from shoal.model.spec.service import PortConfig
 from shoal.model.states import TaskState
 from tests import polling
+from tests.doubles.environment import OutsideServices
 from tests.doubles.simulated_store import SimulatedEtcd
 from tests.unit.manager.orchestration.allocator.objects import network, service, task
 
@@ -59,59 +53,35 @@ Ports = tuple[PortConfig, ...]
 CLOCK = SystemClock()
 
 
-def no_secrets() -> DecryptedSecrets:
-    return DecryptedSecrets({}, lambda secret: b"")
-
-
 BACK = NetworkID("back")
 
 
 until = partial(polling.until, pause=0.005)
 
 
-class Manager:
-    """One manager, as far as agents see it."""
+class Manager(ManagerParts):
+    """One manager, of which only the parts that agents see run."""
 
     def __init__(self, etcd: SimulatedEtcd, name: str) -> None:
-        self.node = NodeID(name)
         self.decryptions = 0
-        self.kv = etcd.client()
-        self.memory = Memory()
-        self.feed = Feed(self.kv, self.memory, random.Random(1))
-        self.manager_lease = ManagerLease(self.kv, random.Random(2))
-        barrier = ReadBarrier(self.kv, self.memory.wait_for)
-        ids = SeededIds(int(name[1:]))
-        self.sessions = Sessions(
-            self.kv, self.memory, barrier, self.manager_lease, self.node, CLOCK, ids
-        )
-        self.statuses = StatusWriter(self.kv, self.memory, Sealer(b"k" * 32))
-        parts = NetworkAssignments()
-        self.draining = DrainingUpdates(
-            self.kv, self.memory, self.sessions, self.manager_lease, parts, self.node
-        )
-        writer = StoreWriter(self.kv, self.memory, barrier, ids)
-        attachments = Attachments(writer, self.memory, CLOCK)
-        self.dispatcher = Dispatcher(
-            self.memory,
-            self.sessions,
-            self.statuses,
-            AssignmentSender(self.memory, self.sessions, self._decrypted, self.draining, parts),
-            self.draining,
-            attachments,
-            Waker(writer, self.memory, CLOCK),
-        )
         self.group: StoppableGroup | None = None
+        memory, rng = Memory(), random.Random(2)
+        sources = RandomSources(SeededIds(int(name[1:])), rng.randbytes, rng)
+        env = OutsideServices().environment(NodeID(name), etcd.client(), memory, CLOCK, sources)
+        blueprint = Blueprint(controllers=())
+        super().__init__(Candidate(name, ""), memory, Sealer(b"k" * 32), env, blueprint)
 
-    def _decrypted(self) -> DecryptedSecrets:
+    @override
+    def decrypted_secrets(self) -> DecryptedSecrets:
         """Count each time that assignments are built."""
         self.decryptions += 1
-        return no_secrets()
+        return super().decrypted_secrets()
 
     async def run(self) -> None:
         async with stoppable_group() as self.group:
             for work in (
                 self.feed,
-                self.manager_lease,
+                self.lease,
                 self.sessions,
                 self.statuses,
                 self.draining,
@@ -120,7 +90,7 @@ class Manager:
 
     def die(self, etcd: SimulatedEtcd) -> None:
         """Stop at once. The lease ends as well."""
-        lease = self.manager_lease.lease
+        lease = self.lease.lease
         assert self.group is not None
         self.kv.reachable = False
         self.sessions.end_all()
@@ -335,7 +305,7 @@ async def world(seed: int, managers: int) -> AsyncIterator[World]:
             await made.commit(Node(id=manager.node))
             made.group.start(manager.run(), name=manager.node)
             await manager.feed.ready()
-            await until(lambda manager=manager: manager.manager_lease.lease is not None)  # type: ignore[misc]
+            await until(lambda manager=manager: manager.lease.lease is not None)  # type: ignore[misc]
         yield made
         for agent in made.agents.values():
             agent.hang_up()

@@ -7,13 +7,11 @@ from typing import Any
 import msgspec
 from aiohttp import web
 
-from manager.gateway.listener import limit_writes
 from manager.monitoring.problem_watch import ProblemWatch
 from shoal.common.engine_http.callers import CALLER, acting_as, encode_caller, forwarded_caller
 from shoal.common.engine_http.client import Client
 from shoal.common.engine_http.client_request import JSON_CONTENT, Request
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.host.config import HostConfig
 from shoal.model.access.records import AppUser
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.problems import Problem
@@ -114,7 +112,6 @@ def with_git(test: Callable[..., Awaitable[None]], *given: Any) -> Callable[[], 
         manager.agents.connect = serving_agent(shop.answer)
         manager.operations.certificates.statuses = list
         await report_abilities(manager, OWN_CAPABILITIES)
-        limit_writes(manager.backend, HostConfig())
         async with (
             EngineServer(manager.router(), identify=forwarded_caller) as server,
             asyncio.TaskGroup() as group,

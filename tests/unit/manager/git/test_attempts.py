@@ -25,8 +25,8 @@ from shoal.model.rollouts import AppRollout
 from shoal.model.states import TaskState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volume_backups import AppRestore
+from tests.doubles.environment import UnreachableAgents
 from tests.doubles.git_jobs import person
-from tests.simulation.outside import UnreachableAgents
 from tests.unit.manager.api.manager_api import MANAGER2
 from tests.unit.manager.apps.app_cluster import project
 from tests.unit.manager.apps.canary_cluster import web
@@ -338,8 +338,8 @@ async def test_source_waits_for_the_take_over(cluster: GitCluster) -> None:
 
 @with_git
 async def test_other_manager_asks_the_leader_or_else_the_store(cluster: GitCluster) -> None:
-    backend, agents = cluster.manager.backend, cluster.manager.agents
-    backend.leader, to_agents = (lambda: MANAGER2), agents.connect
+    await cluster.manager.name_leader(MANAGER2)
+    agents, to_agents = cluster.manager.agents, cluster.manager.agents.connect
     agents.connect = lambda node: cluster.connect() if node == MANAGER2 else to_agents(node)
     assert (await cluster.add()).polled
     assert (await cluster.log("follow=1"))[-1].status.state == "deployed"

@@ -76,6 +76,7 @@ def registrar_of(manager: Manager) -> NodeRegistrar:
         manager.clock,
         ids,
         f"{ADDRESSES[ME]}:2377",
+        manager.operations.clock_reports,
     )
 
 

@@ -7,13 +7,11 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.admission.host_resources import HostResources
 from manager.audit.descriptions import describe
 from manager.mesh import admission
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import Router
 from shoal.common.engine_http.server import EngineServer
-from shoal.common.host.config import HostConfig
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshHostOptions, MeshMembership, MeshPath
 from shoal.model.changes import Group
@@ -160,8 +158,7 @@ async def test_audit_log_names_the_admitted_key_and_the_state_of_the_join_port(a
 
 async def test_wireguard_ports_are_reserved_only_on_a_mesh(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
-        hosts = HostResources(manager.backend.access, manager.agents, HostConfig())
-        published = {443, 4500, 51822}
+        hosts, published = manager.host_resources, {443, 4500, 51822}
         assert hosts.reserved_ports(published) == []
         await add_mesh(manager)
         options = MeshHostOptions(port=4500)

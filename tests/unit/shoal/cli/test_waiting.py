@@ -117,15 +117,7 @@ async def cut_off_after_a_write(tmp_path: Path) -> AsyncIterator[Client]:
         manager_api(tmp_path, timeout=0.1) as (manager, _),
         aclosing(Client("test", str(tmp_path / "manager.sock"))) as client,
     ):
-        writer = manager.operations.writer
-        write = writer.write
-
-        async def write_then_lose_quorum(*arguments):
-            result = await write(*arguments)
-            manager.etcd.quorum = False
-            return result
-
-        writer.write = write_then_lose_quorum
+        manager.memory.listen(lambda _: setattr(manager.etcd, "quorum", False))
         yield client
         manager.etcd.quorum = True
 

@@ -23,7 +23,7 @@ from shoal.model.ids import NodeID
 from shoal.model.objects import NodeDescription, NodeReport, NodeSession, Task
 from shoal.model.states import NodeState
 from tests.controllers import run_controller
-from tests.doubles.dns_provider import MemoryProvider, MemoryZone
+from tests.doubles.dns_provider import MemoryZone
 from tests.simulation.virtual_time import VirtualClock
 from tests.unit.manager.api.manager_api import ME, Manager, node_of, running_manager
 from tests.unit.manager.ingress.certificates.builders import ingress_on
@@ -55,7 +55,8 @@ class DnsCluster:
     def __init__(self, manager: Manager) -> None:
         self.manager, self.memory = manager, manager.memory
         self.zone = MemoryZone(*FOREIGN)
-        self.provider = manager.backend.dns = MemoryProvider(self.zone)
+        self.provider = manager.outside.dns
+        self.provider.zone = self.zone
         self.overloaded: set[str] = set()
         writer = manager.operations.writer
         self.admin = DnsZones(writer, self.memory, self.provider, manager.sealer, manager.clock)

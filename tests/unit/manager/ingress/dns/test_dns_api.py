@@ -11,7 +11,6 @@ from manager.ingress.dns.settings import parse_access
 from manager.store.kv import Prefix
 from shoal.model.api.dns import ZoneRequest
 from shoal.model.errors import InvalidArgument
-from tests.doubles.dns_provider import MemoryProvider
 from tests.unit.manager.api.manager_api import manager_api
 
 SECRET = "c2VjcmV0IG9mIHRoZSBrZXk="
@@ -70,7 +69,7 @@ def test_bad_settings_are_refused_without_the_credential(fields: dict, reason: s
 
 async def test_credential_is_tested_sealed_and_never_shown(tmp_path: Path) -> None:
     async with manager_api(tmp_path) as (manager, client):
-        provider = manager.backend.dns = MemoryProvider()
+        provider = manager.outside.dns
         provider.seconds, provider.zone.error = 0, "it refuses"
         status, body = await client.ask("POST", "/shoal/v1/dns/zones", request())
         assert status >= 400

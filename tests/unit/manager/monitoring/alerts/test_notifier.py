@@ -1,7 +1,6 @@
 """Two managers' notifiers on a simulated store, in virtual time."""
 
 import asyncio
-import copy
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import datetime, timedelta
@@ -25,8 +24,10 @@ from manager.monitoring.alerts.records import KEPT_RESOLVED
 from manager.monitoring.alerts.rules import Tracker
 from manager.monitoring.alerts.status import alerts_status
 from manager.store import keys
+from manager.store.election import Candidate
 from manager.store.kv import DeleteRange
 from manager.store.memory import Memory
+from manager.wiring import Blueprint, ManagerParts
 from shoal.model.alerts import AlertChannel, AlertSilence
 from shoal.model.api.alerts import AlertsStatus, ChannelSpec, SettingsSpec, SilenceSpec
 from shoal.model.api.problems import NO_REPORT, Problem, ProblemKind, Severity
@@ -121,9 +122,9 @@ class Lab:
         await run_controller("startup alerts", made.kv, Memory(), lambda _: alerts.reconcile)
 
     def _operations_of(self, node: NodeID) -> Operations:
-        operations = copy.copy(self.manager.operations)
-        operations.me = node
-        return operations
+        made, blueprint = self.manager, Blueprint(controllers=())
+        parts = ManagerParts(Candidate(node, ""), made.memory, made.sealer, made.env, blueprint)
+        return parts.operations
 
     async def sent_during(self, seconds: float, *problems: Problem) -> list[Message]:
         self._problems, self._sent = problems, []
