@@ -14,7 +14,6 @@ from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory, remove_volume
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.commands.removal import AppRemover
-from manager.apps.records.git_deploys import is_from_git
 from manager.apps.records.versions import missing_app
 from manager.apps.status.app import app_status
 from manager.apps.status.history import history
@@ -30,7 +29,7 @@ from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
 from shoal.common.engine_http.call import Call
-from shoal.common.engine_http.callers import caller_apps, caller_sees, current_caller
+from shoal.common.engine_http.callers import caller_apps, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.access.image_names import NameChanges
 from shoal.model.api import shoal_routes
@@ -142,7 +141,7 @@ class AppHandlers:
             async with _noting_refusal(deployer, app):
                 _check_request(request)
                 intent = await deployer.project(app, request)
-                if is_from_git(current_caller()):
+                if intent.is_from_git:
                     view = backend.operations.memory
                     copies = ImageCopies(view, backend.image_hosts, backend.agents)
                     await copies.outlast_leader(s.spec for s in intent.app.services.values())

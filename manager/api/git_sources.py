@@ -27,7 +27,7 @@ from shoal.common.engine_http.callers import caller_is_limited, caller_sees
 from shoal.common.engine_http.router import handles
 from shoal.model.api import git_routes
 from shoal.model.api.git_sources import (
-    BranchState,
+    RUNNING,
     LogEvent,
     SourceRequest,
     SourceStatus,
@@ -41,7 +41,6 @@ from shoal.model.ids import NodeID
 
 _log = structlog.get_logger(__name__)
 
-_RUNNING = (BranchState.QUEUED, BranchState.DEPLOYING)
 _START_SECONDS = 10.0
 _RELAY_SECONDS = 3.0
 _FOLLOW_SECONDS = 0.1
@@ -117,7 +116,7 @@ class GitHandlers:
     async def log(self, call: Call) -> web.StreamResponse:
         await self._backend.catch_up(call)
         app, name = call.parts["app"], call.text("branch")
-        if self._branch(app, name)[1].state in _RUNNING:
+        if self._branch(app, name)[1].state in RUNNING:
             relayed = await relay_to_leader(self._backend, call, is_stream=True)
             if relayed is not None:
                 return relayed
@@ -135,7 +134,7 @@ class GitHandlers:
         while self._backend.leader() == leader:
             source, branch = self._branch(app, name)
             status, sources = branch_status(self._view, source, branch), self._sources()
-            is_over = status.state not in _RUNNING
+            is_over = status.state not in RUNNING
             log = sources.log_of(branch) if sources is not None else None
             if log is None and not is_live and (is_over or not follows):
                 sealer, own = self._backend.operations.sealer, branch.attempt * follows

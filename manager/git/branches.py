@@ -9,14 +9,14 @@ from msgspec.structs import replace
 from manager.apps.records.history_store import read_history
 from manager.store.keyed_changes import delete
 from manager.view import View
-from shoal.model.api.git_sources import BranchState
+from shoal.model.api.git_sources import RUNNING, BranchState
 from shoal.model.apps.records import Commit
 from shoal.model.apps.versions import AppVersion
 from shoal.model.changes import Change, Delete
 from shoal.model.git.jobs import Branches, Failed
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 
-UNFINISHED = (BranchState.QUEUED, BranchState.DEPLOYING, BranchState.RETRYING)
+UNFINISHED = (*RUNNING, BranchState.RETRYING)
 
 
 class Poll(Struct, frozen=True):

@@ -30,7 +30,7 @@ from manager.store.keyed_changes import put
 from manager.view import reviews_of
 from shoal.common.clock import Clock
 from shoal.common.random_values import random_bytes
-from shoal.model.api.git_sources import LIVE, BranchState, SourceRequest, SyncRequest
+from shoal.model.api.git_sources import LIVE, RUNNING, BranchState, SourceRequest, SyncRequest
 from shoal.model.changes import Change, Delete, Group, Update
 from shoal.model.errors import AlreadyExists, Conflict, FailedPrecondition, InvalidArgument
 from shoal.model.formats.wording import counted, utc_text
@@ -197,7 +197,7 @@ class SourceRequests:
         is_gone, last = is_removed(view, branch), branch.earlier or branch
         is_replaced = is_gone or successor(view, last) is not None
         is_live = last.state in LIVE and not (is_replaced or self._needs_deploy(branch.app))
-        is_coming = last.state in (BranchState.QUEUED, BranchState.DEPLOYING) and not is_gone
+        is_coming = last.state in RUNNING and not is_gone
         if (is_live or is_coming) and branch.state != BranchState.RETRYING:
             return Group(()), False
         accepted = (risk.message for risk in branch.risks if risk.message in request.confirmed)

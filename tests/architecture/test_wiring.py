@@ -14,6 +14,7 @@ CALLERS = {
     "manager.dispatcher.service.Dispatcher": ["manager/wiring.py"],
     "manager.api.backend.Backend": ["manager/api/backend.py"],
     "manager.wiring.Environment": ["manager/active_manager.py", "tests/doubles/environment.py"],
+    "manager.apps.records.git_deploys.is_from_git": ["manager/apps/intents/caller.py"],
 }
 PARTS = {"access", "backend", "operations", "parts", "m"}
 """The names under which code holds the parts of a manager."""

@@ -11,6 +11,7 @@ from manager.agents.node_queries import AskAgent
 from manager.apps.commands.request_values import check_stored_values, with_stored_values
 from manager.apps.commands.scale import ScaleWatch
 from manager.apps.compose.app_spec import AppSpec
+from manager.apps.intents.caller import of_caller
 from manager.apps.intents.deploy import deploy_intent, origin_of, with_reseeded_services
 from manager.apps.intents.kinds import (
     ChangeDomains,
@@ -31,7 +32,7 @@ from manager.apps.plan.planner import DeployPlan, ObjectStep
 from manager.apps.plan.start_checks import StartChecks
 from manager.apps.plan.steps import Action
 from manager.apps.records.adoption import adopted_history
-from manager.apps.records.git_deploys import check_wanted, is_from_git
+from manager.apps.records.git_deploys import check_wanted
 from manager.apps.records.history_store import existing_history, history_changes, read_history
 from manager.apps.records.manual_edits import recording_edits
 from manager.apps.records.outcomes import marking_silent
@@ -110,7 +111,9 @@ class Deployer:
         with masking_errors(request.variables.stored):
             spec, binds = await self._binds(app, request).resolved()
         pinner = ImagePinner(self._memory, self._operations.me, self._ask_agent, request)
-        intent = deploy_intent(self._memory, spec, request)
+        intent = of_caller(
+            self._memory, deploy_intent(self._memory, spec, request), current_caller()
+        )
         intent = replace(
             intent,
             app=await pinner.pinned(await self.with_volumes_checked(intent.app)),
@@ -340,7 +343,7 @@ class Deployer:
     ) -> tuple[Group, bool]:
         """Return the next transaction (empty if the plan is stale) and whether it is last."""
         (copy, target, plan), now = planned, self._clock.now()
-        if is_from_git(current_caller()):
+        if target.intent.is_from_git:
             check_wanted(self._memory, target.app.name, target.intent.request_id)
         is_of_settings = isinstance(target.intent, ChangeValues | ChangeDomains)
         if _state_of(self._memory, target) != _state_of(copy, target) or any(

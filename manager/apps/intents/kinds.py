@@ -29,6 +29,7 @@ class _Request(Struct, frozen=True, kw_only=True):
         confirmed: the warnings of risky changes that the user has accepted.
         request_id: the same for each repetition of one request; empty if there is none.
         ingress_email: if not None, the rollout turns the ingress on for a first domain.
+        is_from_git: a source's job asks for it, and no user is watching.
     """
 
     app: AppSpec
@@ -37,6 +38,7 @@ class _Request(Struct, frozen=True, kw_only=True):
     canary: CanaryOptions = CanaryOptions()
     request_id: str = ""
     ingress_email: str | None = None
+    is_from_git: bool = False
 
 
 class Deploy(_Request, frozen=True, kw_only=True):

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.files.withheld import Withheld, withheld_variables
+from manager.apps.intents.caller import of_caller
 from manager.apps.intents.fix import check_fix
 from manager.apps.intents.kinds import (
     ChangeDomains,
@@ -43,7 +44,6 @@ from manager.apps.plan.risks import deploy_risks
 from manager.apps.plan.schedule_notices import schedule_notices
 from manager.apps.plan.stop_notices import stop_notices
 from manager.apps.plan.withheld_uses import check_withheld, with_revealed, with_stand_ins
-from manager.apps.records.git_deploys import is_from_git
 from manager.apps.records.versions import missing_app
 from manager.apps.render.app import render
 from manager.apps.render.image_pinning import ImagePinner
@@ -105,6 +105,7 @@ class Pipeline:
             draft = Draft(before)
             draft.apply(after)
             before = draft
+        intent = of_caller(before, intent, current_caller())
         if caller_is_limited() and isinstance(intent, Deploy | Edit):
             sources = await sources_of_deployer(before, operations, intent.sources)
             intent = replace(intent, sources=sources)
@@ -163,7 +164,7 @@ class Pipeline:
         stops = stop_notices(view, target, plan)
         copies = app_notices(view, [step.spec_change for step in plan.services])
         risks = deploy_risks(view, target, plan.services)
-        if target.deploy and is_from_git(current_caller()):
+        if target.deploy and target.deploy.is_from_git:
             files = state.sources.files(), target.deploy.files
             stored = state.settings.stored.variables
             risks += tuple(checkout_risks(*files, stored, plan.services))

@@ -17,9 +17,9 @@ def is_from_git(caller: Caller) -> bool:
     return bool(caller.apps) and caller.name.startswith(TOKEN_PREFIX)
 
 
-def consented_email(view: View, caller: Caller, app: str) -> str | None:
-    """Return the email with which a source's deploy turns the ingress on; None for others."""
-    branch = view.keyed(GitBranch, app) if is_from_git(caller) else None
+def consented_email(view: View, app: str) -> str | None:
+    """Return the email with which a source's deploy turns the ingress on; None without one."""
+    branch = view.keyed(GitBranch, app)
     source = view.keyed(GitSource, branch.source) if branch is not None else None
     return source.email if source is not None else None
 

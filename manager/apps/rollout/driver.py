@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from manager.agents.node_queries import AskAgent
 from manager.apps.plan.steps import Action
-from manager.apps.records.git_deploys import is_from_git
 from manager.apps.rollout.canary.gate import CanaryGate
 from manager.apps.rollout.progress import POLL_SECONDS, REST_SECONDS
 from manager.apps.rollout.response_check import ResponseCheck
@@ -132,8 +131,10 @@ class Driver:
             records = AppRecords(self._operations, self._clock, self._rollout.app)
             unscaled = {name for name, step in steps if step.keeps_scale}
             await records.forget_edits(deployed, unscaled, self._rollout.created_at)
-        # The admin who added a git source has agreed that its deploys turn the ingress on.
-        with acting_as(SHOAL if is_from_git(caller := self._rollout.caller) else caller):
+        # A limited caller's rollout has an email only with an admin's consent (`of_caller`).
+        caller = self._rollout.caller
+        has_consent = caller.is_limited and self._rollout.ingress_email is not None
+        with acting_as(SHOAL if has_consent else caller):
             check = None if has_failed else await self._checked(shell)
 
         def ended(view: View, stored: AppRollout) -> AppRollout:

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from manager.apps.intents.kinds import ChangeDomains, ChangeValues, Fix, Restore
 from manager.apps.plan.planner import DeployPlan
 from manager.apps.plan.steps import Action, ServiceStep
-from manager.apps.records.git_deploys import consented_email
 from manager.apps.render.target import Target
 from manager.apps.rollout.caller_rights import account_of, lost_rights
 from manager.apps.rollout.logins import Logins, open_logins, seal_logins
@@ -63,9 +62,7 @@ def new_rollout(
         changed=plan.version.state is VersionState.UNFINISHED
         or any(step.changes for step in plan.objects)
         or any(step.action is not Action.KEEP for step in plan.services),
-        ingress_email=consented_email(view, caller, app)
-        if caller.is_limited
-        else intent.ingress_email,
+        ingress_email=intent.ingress_email,
         known_domains=tuple(sorted({n for s in served for n in certificate_names(s.spec)})),
     )
 

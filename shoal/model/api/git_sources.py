@@ -80,6 +80,8 @@ class BranchState(StrEnum):
     """It has no review app yet, as when the app has as many as it may."""
 
 
+RUNNING = (BranchState.QUEUED, BranchState.DEPLOYING)
+"""The states in which an attempt is about to begin, or under way."""
 LIVE = (BranchState.DEPLOYED, BranchState.UNCHANGED)
 """The states in which the app runs the commit."""
 

@@ -1,0 +1,20 @@
+"""Adds to an intent what follows from who asks for it. Pure."""
+
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from manager.apps.intents.kinds import Intent
+from manager.apps.records.git_deploys import consented_email, is_from_git
+from manager.view import View
+from shoal.model.audit import Caller
+
+_Intent = TypeVar("_Intent", bound=Intent)
+
+
+def of_caller(view: View, intent: _Intent, caller: Caller) -> _Intent:
+    """Only an admin turns the ingress on, also by having added the source that deploys."""
+    if is_from_git(caller):
+        email = consented_email(view, intent.app.name)
+        return replace(intent, is_from_git=True, ingress_email=email)
+    return replace(intent, ingress_email=None) if caller.is_limited else intent
