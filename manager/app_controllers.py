@@ -2,7 +2,6 @@
 
 from functools import partial
 
-from manager.agents import agent_http
 from manager.apps.rollout.controller import Rollouts
 from manager.controller_runner import Context, Controller, Reconcile, Scope
 from manager.replicas import may_sleep
@@ -77,9 +76,7 @@ def has_git_work(view: View) -> bool:
 def review_removal(m: ManagerParts, c: Context) -> Reconcile:
     from manager.reviews.removal import ReviewRemoval
 
-    return ReviewRemoval(
-        m.operations, c, m.clock, partial(agent_http.agent_client, m.env.agents)
-    ).reconcile
+    return ReviewRemoval(m.operations, c, m.clock, m.env.agents).reconcile
 
 
 def has_settings(view: View) -> bool:

@@ -46,7 +46,7 @@ from shoal.model.autoscaling.records import ServiceScale
 from shoal.model.backup import BackupSchedule, ConstraintWaivers, LastBackup
 from shoal.model.backup_passphrases import FormerSchedule, OldPassphrases
 from shoal.model.canary.records import Canary
-from shoal.model.git.reviews import ReviewApp, ReviewSettings
+from shoal.model.git.reviews import ReviewApp, ReviewServices, ReviewSettings
 from shoal.model.git.sources import GitBranch, GitLog, GitSource
 from shoal.model.image_backups import ImageBackup, ImageRestoreFailure
 from shoal.model.image_verification import ImageVerification
@@ -173,6 +173,7 @@ KINDS = (
     Kind(GitBranch, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(GitLog, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewSettings, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
+    Kind(ReviewServices, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(ReviewApp, Owner.APP, Lifetime.CUSTOM, affects_plans=False),
     Kind(UnfinishedRestore, Owner.APP, Lifetime.OWNER, affects_plans=False),
     Kind(ComposeFiles, Owner.SERVICE, Lifetime.OWNER, prefix=service_owner("")),

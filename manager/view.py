@@ -38,7 +38,7 @@ from shoal.model.replication.records import ReplicatedVolume
 from shoal.model.shoal_labels import PIN_VOLUMES, is_on
 from shoal.model.shutdowns import MachineReport, NodeMachine, NodeShutdown
 from shoal.model.spec.service import ServiceSpec
-from shoal.model.states import NodeRole
+from shoal.model.states import NodeRole, NodeState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volumes.locations import AnonymousVolumes, VolumeClaim, claim_name
 
@@ -348,3 +348,10 @@ def primary_of(view: View, volume: str) -> NodeID | None:
     """Return the primary's node; None for a volume that is not replicated."""
     replicated = view.keyed(ReplicatedVolume, volume)
     return replicated.record.primary if replicated is not None else None
+
+
+def is_lost(node: Node) -> bool:
+    """Whether the node is down, or will be unless it connects again."""
+    return node.state is NodeState.DOWN or (
+        node.lost_since is not None and not node.is_connected
+    )

@@ -20,8 +20,8 @@ from agent.ingress.host_mounts import library_mounts
 from agent.runtime.oci.bundle import oci_config
 from agent.runtime.oci.request import ContainerRequest, ResolvedMount, User
 from agent.runtime.oci.seccomp import compile_profile, default_profile
-from shoal.common.git.program import NOBODY
 from shoal.common.linux.background_work import KILLED_FIRST
+from shoal.common.linux.programs import NOBODY
 from shoal.common.linux.user_namespace import IN_USER_NAMESPACE
 from shoal.common.outbound.proxies import bypasses_proxy, proxy_variable
 from shoal.common.outbound.sandbox_uplink import NO_UPLINK

@@ -28,6 +28,7 @@ from agent.network.proxy_access import Backends, route_through_gateway
 from agent.network.quic_mtu import fit_quic_handshake
 from agent.network.tcp_activity import unanswered_peers
 from shoal.common.clock import monotonic
+from shoal.common.linux.programs import NOBODY
 from shoal.model.errors import ClusterError
 from shoal.model.ingress.certificates import KeyPair
 from shoal.model.ingress.delivery import Routing
@@ -35,11 +36,10 @@ from shoal.model.spec.task import ReferenceFile
 
 _log = structlog.get_logger(__name__)
 
-USER = "65534"
 MOUNTED = "traefik"
 """The subdirectory of the task's directory that is mounted into Traefik."""
 _ACCESS = "access.json"
-_FOR_TRAEFIK = ReferenceFile(uid=USER, gid=USER, mode=0o400)
+_FOR_TRAEFIK = ReferenceFile(uid=str(NOBODY), gid=str(NOBODY), mode=0o400)
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.01, 1.0
 _CONNECTING_POLL_SECONDS = 0.05
 _SLOW_SECONDS = 8.0

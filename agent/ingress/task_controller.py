@@ -21,10 +21,11 @@ from agent.engine.controller import EngineController, EngineControllers
 from agent.images.new_image import ImageMaker
 from agent.ingress.host_mounts import empty_image, library_mounts, read_only_bind
 from agent.ingress.reload_timer import STUCK_SECONDS
-from agent.ingress.route_applier import MOUNTED, USER, RouteApplier
+from agent.ingress.route_applier import MOUNTED, RouteApplier
 from agent.ingress.traefik_binary import find_program
 from agent.ingress.traefik_config import DIRECTORY, flags_with
 from agent.runtime.task_controller import ContainerState, RuntimeFailure
+from shoal.common.linux.programs import NOBODY
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import Mount
 from shoal.model.errors import ClusterError
@@ -65,7 +66,7 @@ class ProxyController:
         spec = self._task.container
         spec = replace(
             spec,
-            user=f"{USER}:{USER}",
+            user=f"{NOBODY}:{NOBODY}",
             args=flags_with(spec.args),
             mounts=(*spec.mounts, read_only_bind(await self._make_directory(), DIRECTORY)),
         )

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from agent.engine.task_to_container import container_of
 from agent.ingress.host_mounts import library_mounts
-from agent.ingress.route_applier import USER
 from agent.self_test import probe_program, steps
 from agent.self_test.leftovers import LABELS
+from shoal.common.linux.programs import NOBODY
 from shoal.model.assignment import AssignedTask
 from shoal.model.container import ContainerCreate, LogConfig, PortBinding
 from shoal.model.ids import ServiceID, TaskID
@@ -71,7 +71,7 @@ def container_request(
     """Return the container with these features. It has its network's `name`. Blocking."""
     spec = ContainerSpec()
     if steps.OPTIONS in features:
-        spec = replace(PROXY_OPTIONS, user=f"{USER}:{USER}")
+        spec = replace(PROXY_OPTIONS, user=f"{NOBODY}:{NOBODY}")
     python = os.path.realpath(sys.executable)
     prefix = os.path.realpath(sys.base_prefix)
     spec = replace(

@@ -10,8 +10,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.agents import agent_http
+from manager.agents.node_requests import remove_volume
 from manager.api.backend import Backend
-from manager.api.live.node_inventory import read_inventory, remove_volume
+from manager.api.live.node_inventory import read_inventory
 from manager.api.replicated_volumes import remove_replicated
 from manager.apps.commands.removal import AppRemover
 from manager.apps.records.versions import missing_app
@@ -22,9 +23,8 @@ from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.control.lookup import find_node
 from manager.control.wait_until import wait_until
 from manager.images.copies import ImageCopies
-from manager.monitoring.problems.quorum import is_lost
 from manager.reviews.claims import ending
-from manager.view import is_review_app
+from manager.view import is_lost, is_review_app
 from shoal import __version__
 from shoal.common.aio.late_imports import import_in_thread
 from shoal.common.aio.pacing import paced
@@ -36,7 +36,6 @@ from shoal.model.api import shoal_routes
 from shoal.model.api.apps import (
     API_VERSION,
     ApiVersions,
-    AppRemoval,
     DeployEvent,
     DeployRequest,
     RollbackRequest,
@@ -46,7 +45,7 @@ from shoal.model.api.hosts import InventoryItem
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Group
-from shoal.model.errors import ClusterError, InvalidArgument, NotFound, Unavailable
+from shoal.model.errors import ClusterError, InvalidArgument, Unavailable
 from shoal.model.git.reviews import ReviewApp
 from shoal.model.ingress.api import IngressSpec
 from shoal.model.validate.ingress import check_ingress
@@ -182,7 +181,8 @@ class AppHandlers:
 
     @handles(shoal_routes.APP_PLAN_REMOVAL)
     async def plan_removal(self, call: Call) -> web.StreamResponse:
-        return call.json(await self._planned_removal(call))
+        await self._backend.read(call)
+        return call.json(await self._remover(call).plan())
 
     @handles(shoal_routes.APP_REMOVE)
     async def remove(self, call: Call) -> web.StreamResponse:
@@ -198,29 +198,10 @@ class AppHandlers:
             waits = any(map(is_lost, view.nodes())) and not view.services_of_app(app)
             return waits or not is_review_app(view, app)
 
-        removal = await self._planned_removal(call)
+        removal = await self._remover(call).plan()
         await operations.writer.write(decide)
         await wait_until(view, has_ended, _REVIEW_REMOVAL_SECONDS)
         return call.json(replace(removal, is_stopping=is_review_app(view, app)))
-
-    async def _planned_removal(self, call: Call) -> AppRemoval:
-        """A review app may have only its record. The leader waits for nodes that are down."""
-        view = (await self._backend.read(call)).memory
-        if not is_review_app(view, call.parts["app"]):
-            return await self._remover(call).plan()
-        try:
-            removal = await self._remover(call).plan()
-        except NotFound:
-            removal = AppRemoval()
-        volumes = (*removal.volumes, *removal.kept_volumes)
-        return replace(
-            removal,
-            volumes=volumes,
-            kept_volumes=(),
-            volume_notes={},
-            is_incomplete=False,
-            is_review=True,
-        )
 
     def _remover(self, call: Call) -> AppRemover:
         operations, agents = self._backend.operations, self._backend.agents
@@ -229,9 +210,8 @@ class AppHandlers:
             partial(read_inventory, view, agents, "volumes", of_silent_nodes=True),
             self._remove_volume,
         )
-        app = call.parts["app"]
-        with_volumes = nodes if call.flag("volumes") or is_review_app(view, app) else None
-        return AppRemover(operations, self._backend.clock, app, with_volumes)
+        app, keeps = call.parts["app"], not call.flag("volumes")
+        return AppRemover(operations, self._backend.clock, app, nodes, keeps_volumes=keeps)
 
     async def _remove_volume(self, item: InventoryItem) -> None:
         if item.replication is not None:

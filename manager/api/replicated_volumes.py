@@ -10,8 +10,9 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.access.app_views import visible_volumes
+from manager.agents.node_requests import ask_node
 from manager.api.backend import Backend
-from manager.api.live.node_inventory import ask_node, read_inventory
+from manager.api.live.node_inventory import read_inventory
 from manager.control.wait_until import wait_until
 from manager.orchestration.scheduler.replicated_volumes import exists, replicated
 from manager.orchestration.scheduler.volume_advice import is_lost

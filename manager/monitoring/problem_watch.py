@@ -21,10 +21,10 @@ from manager.monitoring.host_usages import HostUsages
 from manager.monitoring.partial_apps import PartialApps
 from manager.monitoring.problems.diagnosis import diagnose
 from manager.monitoring.problems.facts import Facts
-from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_state import Standing, standing_of
 from manager.monitoring.task_outputs import TaskOutputs
 from manager.serving import is_wanted_and_running
+from manager.view import is_lost
 from shoal.common.clock import Clock, monotonic
 from shoal.common.engine_http.callers import caller_sees, current_caller
 from shoal.model.api.problems import OF_GIT, Problem

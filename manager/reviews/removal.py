@@ -4,16 +4,17 @@ It goes by labels and records, never by a Compose file. Each step can be repeate
 `ReviewApp` goes last, so a new leader finishes the work.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
-from http import HTTPStatus
 from typing import TypeVar
 
 import msgspec
 
 from manager.access.deployer_images import record_key
-from manager.access.ownership import has_traces, is_named_for, kept_specs, known_apps
+from manager.access.ownership import has_traces, kept_specs, services_of
+from manager.agents.connector import AgentConnector
+from manager.agents.node_requests import call_node, remove_volume
 from manager.apps.commands.removal import AppRemover
 from manager.control.operations import Operations
 from manager.control.wait_until import wait_until
@@ -22,24 +23,19 @@ from manager.keyed_kinds import Lifetime, Owner, kinds_of, records_of
 from manager.pauses import REVIEW_EXPIRY
 from manager.replication.requests import pending_request, plan_removal
 from manager.reviews.claims import ending
+from manager.store.keyed_changes import edit
 from manager.view import View
-from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
-from shoal.common.engine_http.client import Client
-from shoal.common.engine_http.client_request import JSON_CONTENT, Request, build_target
-from shoal.common.engine_http.error_statuses import error_from_status
-from shoal.common.engine_http.response_parser import parse_error
+from shoal.common.engine_http.client_request import build_target
 from shoal.model.access.records import AppImages, AppUser, DeployerImages
 from shoal.model.api.git_routes import REVIEW_FILES_REMOVE
 from shoal.model.api.review_apps import ReviewFiles
-from shoal.model.api.shoal_routes import VOLUME_REMOVE
-from shoal.model.apps.versions import app_of
+from shoal.model.apps.versions import AppVersion, app_of
 from shoal.model.changes import Change, Delete, Group
 from shoal.model.errors import ClusterError, NotFound, Unavailable
 from shoal.model.formats.image_reference import parse_reference
-from shoal.model.git.reviews import ReviewApp, is_own_domain
+from shoal.model.git.reviews import ReviewApp, ReviewServices, is_own_domain
 from shoal.model.git.sources import GitBranch, GitLog
-from shoal.model.ids import NodeID
 from shoal.model.ingress.certificates import Certificate, CertificateOrder, Source
 from shoal.model.objects import KeyedObject, Node
 from shoal.model.replication.records import ReplicatedVolume
@@ -50,8 +46,8 @@ from shoal.model.volumes.locations import OutdatedCopy, VolumeClaim
 
 _LONGEST_SLEEP = 600.0
 """The wall clock may change meanwhile."""
-_AGAIN_SECONDS, _NODE_DOWN_SECONDS, _REPORT_SECONDS, _REQUEST_SECONDS = 1.0, 10.0, 30.0, 300.0
-_BATCH, _ANSWER_BYTES = 100, 1 << 20
+_AGAIN_SECONDS, _NODE_DOWN_SECONDS, _REPORT_SECONDS = 1.0, 10.0, 30.0
+_BATCH = 100
 _Record = TypeVar("_Record", OutdatedCopy, VolumeClaim)
 
 
@@ -71,13 +67,13 @@ class ReviewRemoval:
         operations: Operations,
         context: Context,
         clock: Clock,
-        agent: Callable[[NodeID], Client],
+        agents: AgentConnector,
     ) -> None:
         self._operations = operations
         self._view = operations.memory
         self._context = context
         self._clock = clock
-        self._agent = agent
+        self._agents = agents
 
     async def reconcile(self) -> float | None:
         now, waits = self._clock.now(), []
@@ -96,6 +92,9 @@ class ReviewRemoval:
         view = self._view
         if (review := view.keyed(ReviewApp, app)) is None or not review.is_ending:
             return None
+        if noting := _noting_services(view, app):
+            await self._commit(list(noting), "review app removed")
+            return 0.0  # the next pass sees whether it was written
         with suppress(NotFound):  # an earlier pass has removed it
             await AppRemover(self._operations, self._clock, app).remove()
         if await self._remove_replicated(app):
@@ -106,9 +105,9 @@ class ReviewRemoval:
             try:
                 await self._clean(node, app)
             except ClusterError as error:  # it must not keep the other nodes waiting
-                failures.append(error)
+                failures.append(f"{node.name}: {error}")
         if failures:
-            raise failures[0]
+            raise Unavailable(failures[0])
         if len(ready) < len(nodes):
             return _NODE_DOWN_SECONDS
         # A claim of the same name would take a volume in a node's last report for an app's.
@@ -130,42 +129,45 @@ class ReviewRemoval:
     async def _clean(self, node: Node, app: str) -> None:
         """Delete the app's volumes, images and build caches on a node."""
         filters = msgspec.json.encode({"label": [f"{APP_LABEL}={app}"]}).decode()
-        listed = await self._ask(
-            node, "GET", build_target("/volumes", query={"filters": filters})
-        )
+        target = build_target("/volumes", query={"filters": filters})
+        listed = await call_node(self._agents, node, "GET", target)
         names = {one.name for one in msgspec.json.decode(listed, type=_Volumes).volumes or ()}
         # Anonymous volumes have no label, so `AppRemover` has recorded them.
         copies = _of_services(self._view, OutdatedCopy, app)
         names |= {copy.volume for copy in copies if copy.node_id == node.id}
         for name in sorted(names):
             with suppress(NotFound):
-                target = build_target(VOLUME_REMOVE.path(), query={"name": name})
-                await self._ask(node, "DELETE", target)
+                await remove_volume(self._agents, node, name)
         with suppress(NotFound):  # a node before 0.4 deletes unused copies of images by itself
             digests = msgspec.json.encode(
                 ReviewFiles(digests=tuple(_own_digests(self._view, app)))
             )
-            await self._ask(node, "POST", REVIEW_FILES_REMOVE.path(app=app), digests)
-
-    async def _ask(self, node: Node, method: str, target: str, content: bytes = b"") -> bytes:
-        request = Request(method, target, [JSON_CONTENT] if content else [], content)
-        try:
-            async with awake_timeout(_REQUEST_SECONDS):
-                status, body = await self._agent(node.id).fetch(request, _ANSWER_BYTES)
-        except TimeoutError as error:
-            raise Unavailable(f"node {node.name} did not respond") from error
-        if status >= HTTPStatus.BAD_REQUEST:
-            raise error_from_status(status, f"{node.name}: {parse_error(status, body).message}")
-        return body
+            target = REVIEW_FILES_REMOVE.path(app=app)
+            await call_node(self._agents, node, "POST", target, digests)
 
     async def _commit(self, changes: list[Change], reason: str) -> None:
         await self._context.commit.write([Group(tuple(changes), reason)])
 
 
+def _noting_services(view: View, app: str) -> tuple[Change, ...]:
+    """Return the change that records the app's services before they are removed."""
+    versions = view.all_keyed(AppVersion, app)
+    names = {service.spec.name for service in services_of(view, {app})}
+    names.update(name for version in versions for name in version.services)
+    if names <= (known := _service_names(view, app)):
+        return ()
+    return edit(view, ReviewServices, app, None, names=tuple(sorted(names | known)))
+
+
+def _service_names(view: View, app: str) -> set[str]:
+    record = view.keyed(ReviewServices, app)
+    return set(record.names if record is not None else ())
+
+
 def _of_services(view: View, kind: type[_Record], app: str) -> list[_Record]:
-    """Return the records of the app's removed services, which are known only by name."""
-    apps = known_apps(view)
-    return [one for one in view.all_keyed(kind) if is_named_for(one.service, app, apps)]
+    """Return the records of the app's removed services, unless another has taken the name."""
+    names = {name for name in _service_names(view, app) if not view.service_named(name)}
+    return [one for one in view.all_keyed(kind) if one.service in names]
 
 
 def _made_images(view: View, app: str) -> tuple[str, ...]:
@@ -185,7 +187,7 @@ def _own_digests(view: View, app: str) -> list[str]:
 
 
 def _records(view: View, review: ReviewApp) -> Iterator[KeyedObject]:
-    """Yield what the store still has of a review app; `AppImages` after what it names."""
+    """Yield what the store still has of a review app; a record after those that it names."""
     app = review.own_name
 
     def is_own(host: str) -> bool:

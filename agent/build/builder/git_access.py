@@ -15,7 +15,8 @@ from agent.build.builder.http_sources import is_url
 from agent.build.builder.source_credentials import git_authorization
 from agent.build.builder.ssh_socket import serve_ssh_socket
 from shoal.common.engine_http.callers import caller_is_limited
-from shoal.common.git.program import NOBODY, authorization_settings, settings_variables
+from shoal.common.git.program import authorization_settings, settings_variables
+from shoal.common.linux.programs import NOBODY
 from shoal.model.errors import InvalidArgument, NotFound
 
 _AGENT = "default"

@@ -8,11 +8,12 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from manager.access.app_views import visible_inventory
+from manager.agents.node_requests import ask_node
 from manager.api.backend import Backend
 from manager.api.live import inventory
 from manager.api.live.drain_forecast import drain_forecast, loss_forecast
 from manager.api.live.label_forecast import label_warnings
-from manager.api.live.node_inventory import LISTS, ask_node, read_containers, read_inventory
+from manager.api.live.node_inventory import LISTS, read_containers, read_inventory
 from manager.control.lookup import find_node
 from manager.replication.status import without_quorum
 from manager.store.tables import tables_of

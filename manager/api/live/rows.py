@@ -1,7 +1,6 @@
 """Converts nodes, services and tasks into the rows of the live state. Pure."""
 
 from manager.apps.status.app import service_status
-from manager.monitoring.problems.quorum import is_lost
 from manager.monitoring.problems.service_state import Standing, exit_code_of
 from manager.orchestration.orchestrator.readiness import update_state
 from manager.orchestration.orchestrator.rolling_update import next_deadline
@@ -10,7 +9,7 @@ from manager.orchestration.orchestrator.update_rules import rule_of
 from manager.reboots.requests import why_needed
 from manager.reboots.status import reboot_state
 from manager.serving import is_down, shown_desired_state
-from manager.view import View, contact_address_of, public_addresses_of
+from manager.view import View, contact_address_of, is_lost, public_addresses_of
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.live_state import NodeRow, RolloutRow, ServiceRow, TaskRow
 from shoal.model.apps.versions import app_of

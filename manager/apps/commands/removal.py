@@ -49,12 +49,20 @@ class AppRemover:
     """Removes one app. If interrupted, repeating the request finishes the removal.
 
     With `nodes`, it deletes the app's volumes too, even if nothing else is left of the app.
+    `keeps_volumes` prevents that, except for a review app, which never leaves data behind.
     """
 
     def __init__(
-        self, operations: Operations, clock: Clock, app: str, nodes: VolumeNodes | None = None
+        self,
+        operations: Operations,
+        clock: Clock,
+        app: str,
+        nodes: VolumeNodes | None = None,
+        *,
+        keeps_volumes: bool = False,
     ) -> None:
-        self._nodes = nodes
+        self._is_review = is_review_app(operations.memory, app)
+        self._nodes = None if keeps_volumes and not self._is_review else nodes
         self._operations = operations
         self._memory = operations.memory
         self._clock = clock
@@ -69,6 +77,15 @@ class AppRemover:
         removal = await self._plan_objects(volumes)
         if self._nodes is not None:
             removal = await volumes.plan(self._nodes, removal)
+            if self._is_review:  # it may have only its record, and the leader waits for nodes
+                return replace(
+                    removal,
+                    volumes=(*removal.volumes, *removal.kept_volumes),
+                    kept_volumes=(),
+                    volume_notes={},
+                    is_incomplete=False,
+                    is_review=True,
+                )
         has_objects = (
             removal.services or removal.versions or removal.objects or removal.kept_objects
         )
@@ -106,7 +123,7 @@ class AppRemover:
         )
 
     def _keeps_settings(self, volumes: AppVolumes) -> bool:
-        keeps_data = self._nodes is None and not is_review_app(self._memory, self._app)
+        keeps_data = self._nodes is None and not self._is_review
         return keeps_data and kept_settings.are_needed(
             self._memory, self._operations.sealer, self._app, volumes
         )

@@ -5,8 +5,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from manager.monitoring.problems.quorum import is_lost
-from manager.view import View
+from manager.view import View, is_lost
 from shoal.model.alerts import (
     SETTINGS_NAME,
     Alert,

@@ -8,10 +8,10 @@ from manager.backup.cluster.status import overdue
 from manager.ingress.certificates.status import WARN_BEFORE
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.hosts import bring_back
-from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.service_actions import ServiceActions
 from manager.monitoring.problems.wording import capitalized, listed, sentences
-from manager.view import View
+from manager.view import View, is_lost
 from shoal.model.api.problems import (
     NO_QUORUM,
     TWO_MANAGERS,

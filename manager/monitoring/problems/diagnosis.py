@@ -29,7 +29,7 @@ from manager.monitoring.problems.killed_processes import killed_processes
 from manager.monitoring.problems.log_servers import unreachable_log_servers
 from manager.monitoring.problems.missing_reports import missing_reports
 from manager.monitoring.problems.partial_updates import partial_updates
-from manager.monitoring.problems.quorum import is_lost, quorum_of
+from manager.monitoring.problems.quorum import quorum_of
 from manager.monitoring.problems.reboots import reboot_problems
 from manager.monitoring.problems.replicated_volumes import replication_problems
 from manager.monitoring.problems.service_state import Standing
@@ -38,7 +38,7 @@ from manager.monitoring.problems.take_over import pending_take_over
 from manager.monitoring.problems.unreachable_nodes import unreachable_nodes
 from manager.monitoring.problems.unsteady_leader import unsteady_leader
 from manager.monitoring.problems.user_certificates import expiring_user_certificates
-from manager.view import View, is_shutting_down, is_stopped
+from manager.view import View, is_lost, is_shutting_down, is_stopped
 from shoal.model.api.problems import Problem, ProblemKind, Severity
 from shoal.model.ids import NodeID
 from shoal.model.objects import Node

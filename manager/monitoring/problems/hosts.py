@@ -8,12 +8,12 @@ from manager.ingress.traefik_service import proxy_service
 from manager.monitoring.problems.advice import other_port
 from manager.monitoring.problems.causes import memory_limit
 from manager.monitoring.problems.facts import Facts
-from manager.monitoring.problems.quorum import Quorum, is_lost
+from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble, worst
 from manager.monitoring.problems.volume_backups import recovery_of
 from manager.monitoring.problems.volumes import starting_empty, volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
-from manager.view import View, contact_address_of, has_mesh
+from manager.view import View, contact_address_of, has_mesh, is_lost
 from shoal.model.api.host_usage import HostUsage
 from shoal.model.api.problems import Action, Problem, ProblemKind, Request, Severity
 from shoal.model.api.self_test import MEMORY_REMEDY

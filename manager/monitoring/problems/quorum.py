@@ -4,10 +4,8 @@ from collections.abc import Container
 
 from msgspec import Struct
 
-from manager.view import View
+from manager.view import View, is_lost
 from shoal.model.ids import NodeID
-from shoal.model.objects import Node
-from shoal.model.states import NodeState
 from shoal.model.store_health import is_store_down
 
 
@@ -33,13 +31,6 @@ class Quorum(Struct, frozen=True):
             return f"{count}, and the cluster needs {self.needed}"
         when = "" if self.spare else "if one more is lost, "
         return f"{count}: {when}nothing can be changed and no task is replaced"
-
-
-def is_lost(node: Node) -> bool:
-    """Whether the node is down, or will be unless it connects again."""
-    return node.state is NodeState.DOWN or (
-        node.lost_since is not None and not node.is_connected
-    )
 
 
 def quorum_of(view: View, without: Container[NodeID] = ()) -> Quorum:

@@ -9,8 +9,6 @@ from shoal.common.aio.child_processes import child_process
 from shoal.common.masked_text import mask_passwords
 from shoal.model.errors import ErrorCode, InvalidArgument
 
-NOBODY = 65534
-"""The user and group that git runs as."""
 FETCH = ("fetch", "--quiet", "--no-tags", "--no-recurse-submodules")
 _OPTIONS = ("-c", "core.hooksPath=/dev/null", "-c", "protocol.file.allow=never")
 _ENVIRONMENT = {

@@ -5,6 +5,8 @@ from collections.abc import Sequence
 
 import msgspec
 
+NOBODY = 65534
+"""The user and group of programs that need no rights, such as git and Traefik."""
 _SECONDS = 10.0
 
 

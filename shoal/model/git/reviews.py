@@ -56,6 +56,17 @@ class ReviewApp(KeyedObject, frozen=True, kw_only=True, gc=False):
         return self.id.partition("/")[2]
 
 
+class ReviewServices(KeyedObject, frozen=True, kw_only=True, gc=False):
+    """The full names of the services that an ending review app has had, keyed like it.
+
+    Claims and anonymous volumes have only a service's name, which does not show its app.
+    """
+
+    table = "review-services"
+
+    names: tuple[str, ...] = ()
+
+
 def check_review_name(name: str) -> None:
     if not (name.strip() and name.isprintable() and len(name) <= _MAX_NAME):
         raise InvalidArgument(

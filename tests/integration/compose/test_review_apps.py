@@ -16,16 +16,17 @@ from msgspec.structs import replace
 from manager.agents import agent_http
 from manager.apps.commands.editor import Editor
 from manager.apps.commands.editor_settings import editor_settings
+from manager.apps.commands.removal import AppRemover
 from manager.apps.commands.settings_requests import SettingsRequests
 from manager.apps.commands.settings_rollout import SettingsRollout
 from manager.apps.records.settings import SECRET, VARIABLE
 from manager.apps.records.source_history import app_files
 from manager.apps.specs.spec_entries import container_of
+from manager.apps.volumes.volume_removal import VolumeNodes
 from manager.backup.take_over import paused_work
 from manager.backup.volumes.coverage import all_volumes
 from manager.control.secrets_and_configs import secret_bytes
 from manager.reviews.claims import ending
-from manager.reviews.removal import ReviewRemoval
 from manager.reviews.requests import claim_review
 from shoal.cli.apps.project_folder import ProjectFolder
 from shoal.cli.apps.review_deploy import ReviewDeploy
@@ -34,7 +35,8 @@ from shoal.common.engine_http.callers import acting_as
 from shoal.model.access.api import Role
 from shoal.model.access.records import AppUser
 from shoal.model.api.app_settings import SecretsChange, VariablesChange
-from shoal.model.api.apps import DeployRequest
+from shoal.model.api.apps import AppRemoval, DeployRequest
+from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.api.review_apps import ReviewRequest
 from shoal.model.apps.records import Commit
 from shoal.model.audit import Caller, CallerKind
@@ -47,7 +49,6 @@ from shoal.model.ingress.routes import urls_of
 from shoal.model.states import NodeState
 from shoal.model.take_over import PENDING, PendingTakeOver
 from shoal.model.volumes.locations import OutdatedCopy
-from tests.controllers import run_controller
 from tests.integration.compose.settings_app import ORIGIN, SettingsApp, with_app
 from tests.unit.manager.api.manager_api import WORKER
 from tests.unit.manager.apps.test_domains import change as add_domain
@@ -79,6 +80,7 @@ class Agent:
         volumes, url = self._reviews.volumes, urlsplit(request.target)
         if url.path == "/volumes":
             own = [name for node, name in volumes if node == self._node and url.query]
+            own = [name for name in own if name.startswith(NAME)]  # the others have no label
             return 200, msgspec.json.encode({"Volumes": [{"Name": name} for name in own]})
         if request.method == "DELETE":
             volumes.remove((self._node, parse_qs(url.query)["name"][0]))
@@ -166,17 +168,8 @@ class Reviews:
 
     @contextlib.asynccontextmanager
     async def leading(self):
-        app, manager = self.app, self.cluster.manager
-
-        def build(context):
-            return ReviewRemoval(
-                app.operations, context, app.clock, lambda n: Agent(self, n)
-            ).reconcile
-
         async with asyncio.TaskGroup() as group:
-            task = group.create_task(
-                run_controller("review apps", manager.kv, self.memory, build)
-            )
+            task = group.create_task(self.cluster.manager.run_row("review apps"))
             yield
             task.cancel()
 
@@ -394,26 +387,67 @@ async def test_removal_waits_for_a_node_and_a_new_leader_leaves_nothing(reviews:
 
 
 @with_reviews
-async def test_removal_keeps_the_volumes_of_an_app_with_a_longer_name(reviews: Reviews):
-    await reviews.deploy(PLAIN)
-    other = f"{NAME}_x"
-    user = AppUser(id=AppUser.id_for("u"), name="u", role=Role.DEPLOYER, apps=(other,))
-    copy = OutdatedCopy(
-        id=f"{OutdatedCopy.table}/{WORKER}/data",
-        volume="data",
+async def test_planned_removal_includes_volumes_and_needs_only_the_record(reviews: Reviews):
+    await reviews.call("", "", None, ReviewRequest(name="pr-1", domain="review.test"))
+    items = []
+    nodes = VolumeNodes(lambda: asyncio.sleep(0, Inventory(items=tuple(items))), None)
+    app = reviews.app
+    remover = AppRemover(app.operations, app.clock, NAME, nodes, keeps_volumes=True)
+    assert await remover.plan() == AppRemoval(is_review=True)
+    items.append(
+        InventoryItem(id="data", name="data", app=NAME, hostname="w1", state=NODE_DOWN)
+    )
+    assert await remover.plan() == AppRemoval(volumes=("data",), is_review=True)
+
+
+def kept_volume(service: str, volume: str) -> OutdatedCopy:
+    """Return the record of an anonymous volume that a removed service has left."""
+    return OutdatedCopy(
+        id=f"{OutdatedCopy.table}/{WORKER}/{volume}",
+        volume=volume,
         node_id=WORKER,
         hostname="w1",
-        service=f"{other}_db",
+        service=service,
         moved_to="m1",
     )
-    for record in (user, copy):
-        await reviews.cluster.manager.create(record)
+
+
+@pytest.mark.parametrize("has_user", [True, False])
+def test_removal_keeps_the_volumes_of_an_app_with_a_longer_name(has_user: bool):
+    @with_reviews
+    async def run(reviews: Reviews):
+        await reviews.deploy(PLAIN)
+        other, manager = f"{NAME}_x", reviews.cluster.manager
+        user = AppUser(id=AppUser.id_for("u"), name="u", role=Role.DEPLOYER, apps=(other,))
+        await manager.create(copy := kept_volume(f"{other}_db", "data"), *[user] * has_user)
+        await reviews.end()
+        with patch.object(Agent, "fetch", autospec=True, return_value=(200, b"{}")) as fetch:
+            async with reviews.leading():
+                await asyncio.sleep(300)
+        assert not reviews.memory.keyed(ReviewApp, NAME)
+        assert "DELETE" not in [call.args[1].method for call in fetch.call_args_list]
+        assert reviews.memory.find(copy.id)
+
+    run()
+
+
+@with_reviews
+async def test_later_leader_deletes_the_anonymous_volumes_of_earlier_services(reviews: Reviews):
+    manager = reviews.cluster.manager
+    await reviews.deploy("services: {web: {image: 'web:1'}, old: {image: 'old:1'}}")
+    await manager.operations.services.remove(f"{NAME}_old")
+    for service in ("web", "old"):
+        await manager.create(kept_volume(f"{NAME}_{service}", service))
+        reviews.volumes.add((WORKER, service))
+    await manager.write(Update(replace(reviews.memory.node(WORKER), state=NodeState.DOWN)))
     await reviews.end()
-    with patch.object(Agent, "fetch", autospec=True, return_value=(200, b"{}")) as fetch:
-        async with reviews.leading():
-            await asyncio.sleep(300)
-    assert not reviews.memory.keyed(ReviewApp, NAME)
-    assert "DELETE" not in [call.args[1].method for call in fetch.call_args_list]
+    async with reviews.leading():
+        await asyncio.sleep(300)
+    await manager.write(Update(replace(reviews.memory.node(WORKER), state=NodeState.READY)))
+    async with reviews.leading():
+        await asyncio.sleep(300)
+    assert not reviews.volumes
+    assert not reviews.traces()
 
 
 @with_reviews

@@ -5,8 +5,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from manager.api.live import node_inventory
-from manager.api.live.node_inventory import remove_volume
+from manager.agents import node_requests
+from manager.agents.node_requests import remove_volume
 from shoal.model.errors import Conflict, Unavailable
 from shoal.model.volumes.locations import NodeVolumes, VolumeReport
 from tests.unit.manager.api.manager_api import WORKER, manager_api
@@ -42,6 +42,6 @@ async def test_volumes_of_a_silent_node_are_listed_from_its_last_report(tmp_path
 
 async def test_volume_in_use_raises_the_error_that_a_removal_repeats(monkeypatch) -> None:
     refusal = 409, b'{"message": "remove shop_data: volume is in use"}'
-    monkeypatch.setattr(node_inventory, "ask_node", AsyncMock(return_value=refusal))
+    monkeypatch.setattr(node_requests, "ask_node", AsyncMock(return_value=refusal))
     with pytest.raises(Conflict, match="volume is in use"):
         await remove_volume(None, None, "shop_data")

@@ -391,7 +391,9 @@ async def test_backups_without_a_definition_name_the_other_way(place) -> None:
 
 @with_place
 async def test_only_an_admin_restores_a_definition(place) -> None:
-    routes = [route for name, route in vars(shoal_routes).items() if "APP_RECOVERY" in name]
+    routes = [
+        route for name, route in vars(shoal_routes).items() if "DEFINITION_RESTORE" in name
+    ]
     assert {(route.role, route.role_in_apps) for route in routes} == {(ADMIN, None)}
     await lose(place)
     async with defined_apps(place) as new:
