@@ -1,11 +1,9 @@
 """HTTP handlers that stop, start, restart and scale apps, and run their one-off tasks."""
 
 from datetime import timedelta
-from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import lasting_stream
 from manager.apps.commands.deployer import Deployer, UnconfirmedRisks, patience_of
@@ -28,7 +26,7 @@ class LifecycleHandlers:
         self._backend = backend
         self._operations = backend.operations
         self._clock = backend.clock
-        self._ask = partial(agent_http.get, backend.agents)
+        self._ask = backend.ask_agent
 
     @handles(shoal_routes.APP_STOP)
     async def stop(self, call: Call) -> web.StreamResponse:

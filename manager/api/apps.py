@@ -9,7 +9,6 @@ import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.agents.node_requests import remove_volume
 from manager.api.backend import Backend
 from manager.api.live.node_inventory import read_inventory
@@ -74,9 +73,7 @@ class AppHandlers:
         from manager.apps.commands.deployer import Deployer
 
         backend = self._backend
-        return Deployer(
-            backend.operations, backend.clock, partial(agent_http.get, backend.agents)
-        )
+        return Deployer(backend.operations, backend.clock, backend.ask_agent)
 
     @handles(shoal_routes.API_VERSIONS)
     async def versions(self, call: Call) -> web.StreamResponse:

@@ -2,11 +2,9 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.apps.commands.canary_decisions import CanaryDecider
@@ -68,8 +66,9 @@ class CanaryHandlers:
                 backend.operations, backend.clock.now(), app, request.version, traffic
             )
         )
-        ask_agent = partial(agent_http.get, backend.agents)
-        return await roll_out(call, Follower(backend.operations, ask_agent, app, version), ())
+        return await roll_out(
+            call, Follower(backend.operations, backend.ask_agent, app, version), ()
+        )
 
     async def _traffic(self, app: str, seconds: float) -> dict[str, Traffic]:
         """Return the counts of the app's canaries that serve visitors, by candidate."""

@@ -1,12 +1,10 @@
 """Restoring an app that the cluster lacks: HTTP handlers over `manager.backup.definitions`."""
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 
 from aiohttp import web
 from msgspec import Struct
 
-from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.api.backup_storages import storages_of
@@ -34,7 +32,7 @@ class DefinitionRestoreHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._operations = operations = backend.operations
-        self._ask = partial(agent_http.get, backend.agents)
+        self._ask = backend.ask_agent
         self._storages = storages_of(backend)
         self.deployer = Deployer(operations, backend.clock, self._ask)
         self.nodes: NodeImages = ImageTransfer(backend.image_hosts, backend.agents)

@@ -1,11 +1,8 @@
 """The handlers of `/shoal/v1/dns`. They never return a credential."""
 
-from functools import partial
-
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
 from manager.control.dns_zones import DnsZones
@@ -40,8 +37,7 @@ class DnsHandlers:
     @handles(shoal_routes.DNS_CONNECT)
     async def connect(self, call: Call) -> web.StreamResponse:
         access, zones = parse_access(await call.body(ZoneRequest)), await self._zones(call)
-        ask = partial(agent_http.get, self._backend.agents)
-        await require_new_managers(self._view, ask, Capability.DNS_RECORDS)
+        await require_new_managers(self._view, self._backend.ask_agent, Capability.DNS_RECORDS)
         await zones.connect(access)
         return await self.status(call)
 

@@ -1,10 +1,7 @@
 """`/shoal/v1/ingress/floating-ip`: sets and removes the floating IP, and reports its holder."""
 
-from functools import partial
-
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.control.floating_ip import FloatingIPSwitch
 from manager.ingress.floating_ip.reports import current_status
@@ -23,8 +20,9 @@ class FloatingIPHandlers:
     @handles(shoal_routes.FLOATING_IP_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:
         await self._backend.catch_up(call)  # the nodes know the holder without a quorum
-        ask = partial(agent_http.get, self._backend.agents)
-        return call.json(await current_status(self._backend.operations.memory, ask))
+        return call.json(
+            await current_status(self._backend.operations.memory, self._backend.ask_agent)
+        )
 
     @handles(shoal_routes.FLOATING_IP_SET)
     async def set(self, call: Call) -> web.StreamResponse:
@@ -39,5 +37,4 @@ class FloatingIPHandlers:
 
     async def _switch(self, call: Call) -> FloatingIPSwitch:
         operations = await self._backend.read(call)
-        ask = partial(agent_http.get, self._backend.agents)
-        return FloatingIPSwitch(operations.writer, operations.memory, ask)
+        return FloatingIPSwitch(operations.writer, operations.memory, self._backend.ask_agent)

@@ -2,13 +2,11 @@
 
 import asyncio
 from collections.abc import AsyncIterator
-from functools import partial
 
 import structlog
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.leader_relay import relay_to_leader
 from manager.apps.plan.node_versions import require_new_managers
@@ -74,9 +72,7 @@ class GitHandlers:
     async def set(self, call: Call) -> web.StreamResponse:
         app, request, backend = call.parts["app"], await call.body(SourceRequest), self._backend
         await backend.operations.barrier.wait()
-        await require_new_managers(
-            self._view, partial(agent_http.get, backend.agents), Capability.GIT_SOURCES
-        )
+        await require_new_managers(self._view, backend.ask_agent, Capability.GIT_SOURCES)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
             return relayed
         notices = await self._requests.put(app, request)

@@ -1,12 +1,9 @@
 """`/shoal/v1/ingress`: turns the ingress on and off, and reports its status."""
 
-from functools import partial
-
 from aiohttp import web
 from msgspec.structs import replace
 
 from manager.access.app_views import visible_ingress
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.ingress.floating_ip.reports import await_release
 from manager.ingress.status import ingress_status
@@ -47,6 +44,5 @@ class IngressHandlers:
         address = floating_ip_of(operations.memory)
         await operations.ingress.turn_off()
         if address is not None:
-            ask = partial(agent_http.get, self._backend.agents)
-            await await_release(operations.memory, ask, address)
+            await await_release(operations.memory, self._backend.ask_agent, address)
         return await self.status(call)

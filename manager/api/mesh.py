@@ -5,11 +5,9 @@ Reads also work without a quorum, because a broken mesh may be the reason for it
 
 import asyncio
 from contextlib import suppress
-from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
 from manager.mesh.admission import NO_MESH
@@ -34,9 +32,8 @@ class MeshHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        ask = partial(agent_http.get, backend.agents)
-        self._queries = NodeQueries(ask, _ANSWER_SECONDS)
-        self._mtu_queries = NodeQueries(ask, _MTU_ANSWER_SECONDS)
+        self._queries = NodeQueries(backend.ask_agent, _ANSWER_SECONDS)
+        self._mtu_queries = NodeQueries(backend.ask_agent, _MTU_ANSWER_SECONDS)
 
     @handles(shoal_routes.MESH_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:

@@ -2,12 +2,10 @@
 
 import asyncio
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
@@ -53,9 +51,7 @@ class RecreationHandlers:
         self._now = backend.clock.now
         self._storages = storages_of(backend)
         self._images = ImageTransfer(backend.image_hosts, backend.agents)
-        deployer = Deployer(
-            self._operations, backend.clock, partial(agent_http.get, backend.agents)
-        )
+        deployer = Deployer(self._operations, backend.clock, backend.ask_agent)
         self.definitions = LaterDefinitions(
             self._operations, backend.clock, deployer, self._storages, self._images
         )

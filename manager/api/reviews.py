@@ -1,10 +1,7 @@
 """`/shoal/v1/apps/APP/reviews`: HTTP handlers over `manager.reviews`."""
 
-from functools import partial
-
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.apps.plan.node_versions import require_new_managers
 from manager.apps.status.app import review_status
@@ -39,9 +36,9 @@ class ReviewHandlers:
     @handles(git_routes.REVIEW_CLAIM)
     async def claim(self, call: Call) -> web.StreamResponse:
         backend, request = self._backend, await call.body(ReviewRequest)
-        operations, ask_agent = backend.operations, partial(agent_http.get, backend.agents)
+        operations = backend.operations
         # An older manager would neither confine the review app nor remove it.
-        await require_new_managers(operations.memory, ask_agent, Capability.REVIEW_APPS)
+        await require_new_managers(operations.memory, backend.ask_agent, Capability.REVIEW_APPS)
         return call.json(
             await claim_review(operations, call.parts["app"], request, backend.clock.now())
         )

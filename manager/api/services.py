@@ -1,11 +1,9 @@
 """`/services`: HTTP handlers over `manager.control.services`."""
 
 from collections.abc import Sequence
-from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.json_cache import JSONCache
 from manager.api.wire.envelope import Json
@@ -110,8 +108,9 @@ class ServiceHandlers:
     async def _ignored_volume_options(self, spec: ServiceSpec) -> Sequence[str]:
         """Warn about volume options that are ignored because the volume already exists."""
         backend = self._backend
-        ask = partial(agent_http.get, backend.agents)
-        found = await changed_volumes(backend.operations.memory, [spec], ask, only_new=True)
+        found = await changed_volumes(
+            backend.operations.memory, [spec], backend.ask_agent, only_new=True
+        )
         return [mismatch.sentence for mismatch in found]
 
     @handles(docker_routes.SERVICE_REMOVE)

@@ -5,11 +5,9 @@ a version that does not write it.
 """
 
 import asyncio
-from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
 from manager.store.keyed_changes import edit
@@ -34,7 +32,7 @@ class UpgradeHandlers:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._queries = NodeQueries(partial(agent_http.get, backend.agents), _ANSWER_SECONDS)
+        self._queries = NodeQueries(backend.ask_agent, _ANSWER_SECONDS)
 
     @handles(shoal_routes.UPGRADE_STATUS)
     async def status(self, call: Call) -> web.StreamResponse:

@@ -1,12 +1,10 @@
 """Volume backups and restores of apps: HTTP handlers over `manager.backup.volumes`."""
 
 from collections.abc import Callable, Sequence
-from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.backup_storages import storages_of
 from manager.api.leader_relay import relay_to_leader
@@ -220,8 +218,7 @@ class VolumeBackupHandlers:
     async def _check_leader(self, needed: Capability = Capability.VOLUME_BACKUPS) -> None:
         leader = self._backend.leader()
         if leader and leader != self._operations.me and (node := self._memory.node(leader)):
-            ask = partial(agent_http.get, self._backend.agents)
-            await require_new_nodes(ask, (node,), needed)
+            await require_new_nodes(self._backend.ask_agent, (node,), needed)
 
     async def _write(self, decide: Callable[[], Group]) -> None:
         await self._operations.writer.write(lambda: (decide(), None))

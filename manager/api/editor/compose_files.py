@@ -12,7 +12,6 @@ import msgspec
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.apps import roll_out
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import timeout_of
@@ -64,7 +63,7 @@ class SourceHandlers:
         self._operations = backend.operations
         self._view = backend.operations.memory
         self._sealer = backend.operations.sealer
-        self._ask_agent = partial(agent_http.get, backend.agents)
+        self._ask_agent = backend.ask_agent
         self._deployer = Deployer(backend.operations, backend.clock, self._ask_agent)
         self._check = RequestCheck(backend.operations, self._deployer)
 

@@ -1,12 +1,10 @@
 """The domains of apps and of the dashboard: HTTP handlers over `manager.apps`."""
 
 from collections.abc import Sequence
-from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
 from manager.apps.plan.node_versions import require_new_managers, require_new_nodes
@@ -27,7 +25,7 @@ class DomainHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._view = backend.operations.memory
-        self._ask_agent = partial(agent_http.get, backend.agents)
+        self._ask_agent = backend.ask_agent
         self._rollouts = SettingsRollouts(backend)
 
     @handles(shoal_routes.DOMAIN_CHANGE)

@@ -1,12 +1,10 @@
 """New apps without a project folder: HTTP handlers over `manager.apps.commands.new_app`."""
 
 import asyncio
-from functools import partial
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import lasting_stream
 from manager.api.editor.verdicts import check_email
@@ -32,8 +30,7 @@ class NewAppHandlers:
     def __init__(self, backend: Backend) -> None:
         self._operations = backend.operations
         self._view = backend.operations.memory
-        ask_agent = partial(agent_http.get, backend.agents)
-        self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
+        self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
         self._check = RequestCheck(backend.operations, self._deployer)
 
     @handles(shoal_routes.APP_NEW_PREVIEW)

@@ -5,7 +5,6 @@ from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.apps.commands.deployer import Deployer
 from manager.apps.commands.fixes import Fixes
@@ -31,8 +30,7 @@ class ChangeHandlers:
         self._operations = backend.operations
         self._clock = backend.clock
         self._changes = SingleChanges(backend.operations, backend.clock)
-        ask_agent = partial(agent_http.get, backend.agents)
-        self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
+        self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
 
     @handles(shoal_routes.SERVICE_PAUSE)
     async def pause(self, call: Call) -> web.StreamResponse:

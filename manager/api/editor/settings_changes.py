@@ -4,7 +4,6 @@ from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.api.editor.settings_rollout import SettingsRollouts
 from manager.apps.commands.settings_requests import SettingsRequests
@@ -28,9 +27,8 @@ class SettingsChangeHandlers:
         """An older manager would deploy the app without its settings."""
         backend = self._backend
         requests = SettingsRequests(backend.operations, backend.clock, app)
-        ask_agent = partial(agent_http.get, backend.agents)
         feature = Capability.APP_SETTINGS
-        await require_new_managers(backend.operations.memory, ask_agent, feature)
+        await require_new_managers(backend.operations.memory, backend.ask_agent, feature)
         return requests
 
     @handles(shoal_routes.VARIABLES_CHANGE)

@@ -7,7 +7,6 @@ from functools import partial
 
 from aiohttp import web
 
-from manager.agents import agent_http
 from manager.api.apps import ask_to_confirm
 from manager.api.backend import Backend
 from manager.api.editor.verdicts import check_email
@@ -29,8 +28,7 @@ class SettingsRollouts:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        ask_agent = partial(agent_http.get, backend.agents)
-        self._deployer = Deployer(backend.operations, backend.clock, ask_agent)
+        self._deployer = Deployer(backend.operations, backend.clock, backend.ask_agent)
         self._check = RequestCheck(backend.operations, self._deployer)
 
     async def apply(

@@ -7,7 +7,6 @@ from functools import partial
 from aiohttp import web
 from msgspec.structs import replace
 
-from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.apps.commands.deployer import MAX_TIMEOUT, Deployer
 from manager.apps.commands.request_check import RequestCheck
@@ -63,9 +62,8 @@ class VerdictHandlers:
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._view = backend.operations.memory
-        ask_agent = partial(agent_http.get, backend.agents)
         self._cluster = RequestCheck(
-            backend.operations, Deployer(backend.operations, backend.clock, ask_agent)
+            backend.operations, Deployer(backend.operations, backend.clock, backend.ask_agent)
         )
 
     @handles(shoal_routes.APP_VERIFY)
