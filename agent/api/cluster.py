@@ -35,8 +35,8 @@ from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.host_problems import OF_DISK
 from shoal.model.assignment import Assignments
 from shoal.model.errors import ClusterError, Unavailable, not_a_manager
-from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 from shoal.model.spec.cluster import RemoteManager, RemoteManagers
+from shoal.model.stored_causes import COPIES, parse_cause
 from shoal.model.subnet_conflicts import RouteConflicts
 
 ROOTS = ("swarm", "nodes", "services", "tasks", "secrets", "configs", "shoal")
@@ -301,7 +301,7 @@ class ClusterGateway:
                     else error,
                 }
             )
-        if section.get("Error", "").startswith((IS_COPY, MAY_BE_COPY)):
+        if parse_cause(section.get("Error", "")).kind in COPIES:
             return ClusterInfo(section)
         if not section["ControlAvailable"]:
             return ClusterInfo(section, [*self._subnet_warnings(), *self._other_ports()])

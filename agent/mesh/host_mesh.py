@@ -43,7 +43,7 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.mesh import MeshReport, MeshTopology
-from shoal.model.node_identity import IS_COPY
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.validate.mesh import check_membership
 
 _log = structlog.get_logger(__name__)
@@ -306,7 +306,7 @@ class Mesh:
         if self.removal:
             await self._stop("paths")
             await asyncio.to_thread(self._setup.device.take_down)
-            if self.removal.startswith(IS_COPY):  # which names its own remedies
+            if parse_cause(self.removal).kind is Why.IS_COPY:  # which names its own remedies
                 raise FailedPrecondition(self.removal)
             raise FailedPrecondition(
                 f"{self.removal}: run `docker swarm leave --force` here, which deletes this"

@@ -18,8 +18,9 @@ from shoal.common.error_text import printable
 from shoal.model.errors import AlreadyExists, Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.mesh import MeshReport
-from shoal.model.node_identity import IS_COPY, MAY_BE_COPY, Machine, NodeHolder
+from shoal.model.node_identity import Machine, NodeHolder
 from shoal.model.objects import Node, NodeReport
+from shoal.model.stored_causes import Why
 
 _log = structlog.get_logger(__name__)
 
@@ -67,16 +68,16 @@ class Admission:
             return
         holder = record.machine
         if verdict is Verdict.WAIT:
-            raise Unavailable(
-                f"{MAY_BE_COPY} {holder}: it takes over if that one stays off", retry_after=1.0
-            )
+            cause = Why.MAY_BE_COPY(detail=f"{holder}: it takes over if that one stays off")
+            raise Unavailable(cause.text, retry_after=1.0)
         _log.warning("copy of a node refused", node=node, copy=str(machine), holder=str(holder))
         ask = "`shoal node repair HOST`" if has_mesh(self._memory) else "`shoal restart` here"
-        raise AlreadyExists(
-            f"{IS_COPY} {holder}, which is running, so it gets no tasks. To make it a node of"
+        detail = (
+            f"{holder}, which is running, so it gets no tasks. To make it a node of"
             " its own, run `shoal node add HOST`. To let it replace that machine, turn that one"
             f" off, and run {ask}"
         )
+        raise AlreadyExists(Why.IS_COPY(detail=detail).text)
 
     def is_holder(self, node: NodeID, boot_id: str) -> bool:
         """Whether a boot may keep its session. An agent before 0.4 names none."""

@@ -7,11 +7,6 @@ from typing_extensions import override
 
 from shoal.model.objects import KeyedObject
 
-IS_COPY = "this machine is a copy of node"
-"""Begins the error of a machine that the managers have refused for good."""
-MAY_BE_COPY = "this machine may be a copy of node"
-"""Begins the error of a machine that waits until the node's holder is heard, or is not."""
-
 
 class Machine(Struct, frozen=True, kw_only=True, gc=False):
     """One boot of a machine. Its `addresses` are outside any mesh, the likeliest first."""

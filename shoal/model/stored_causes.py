@@ -95,6 +95,17 @@ class Why(Enum):
     MASS_SILENCE = (
         "most nodes lost their sessions at once, so the managers may be cut off; {detail}"
     )
+    # A host's `Swarm.Error`: the managers have refused it for good, or wait for the original.
+    IS_COPY = "this machine is a copy of node {detail}"
+    MAY_BE_COPY = "this machine may be a copy of node {detail}"
+    # The steps and the error of a restore.
+    WARNING = "Warning: {detail}"
+    WAITS_FOR_DEPLOY = "Waiting for the first deploy of {subject}, {detail}"
+    RESTORE_CANCELLED = "the restore was cancelled{detail}"
+    # A rollout's step, failure and summary.
+    STEP_WAITS = "for {detail}"
+    NOT_PROMOTED = "{subject} was not promoted"
+    UNANSWERED = "{subject} does not respond, and was not rolled back{detail}"
     # In any of these fields.
     DECIDER_FAILED = "internal error in {subject}: {detail}; it is tried again"
     OTHER = "{subject}"
@@ -114,6 +125,7 @@ ENDS_BY_HOST = (Why.ENDED_BY_SHUTDOWN, Why.ENDED_FOR_VOLUME, Why.EXIT_CODE_LOST)
 HEALTH_FAILURES = (Why.UNHEALTHY, Why.STOPPED_UNHEALTHY)
 MISSING_IMAGES = (Why.NO_IMAGE_BECAUSE, Why.NO_IMAGE)
 CLOSED_PORTS = (Why.NOT_LISTENING, Why.OTHER_PORT, Why.OTHER_ADDRESS)
+COPIES = (Why.IS_COPY, Why.MAY_BE_COPY)
 NO_ROOM = (Why.NOT_ENOUGH, Why.NO_FREE_ADDRESS)
 """Other tasks use the resources or IP addresses that a task needs."""
 
@@ -168,7 +180,7 @@ def ended_with_host(error: str) -> bool:
 
 
 _MAX_DEPTH = 8
-_START = len("node ")
+_START = len("for ")
 """No row has fewer characters before its first field."""
 _SPACE = "␣"
 """Replaces the spaces in a value that contains the separator which ends its field."""
@@ -208,13 +220,15 @@ def _rows_by_start() -> dict[str, list[tuple[Why, str]]]:
     """Index the rows, with their first words, so that parsing a text tries few of them."""
     rows: dict[str, list[tuple[Why, str]]] = {}
     for kind in Why:
-        if head := kind.value.partition("{")[0]:
+        if kind is not Why.OTHER:
+            head = kind.value.partition("{")[0]
             rows.setdefault(head[:_START], []).append((kind, head))
     return rows
 
 
 def _parse(text: str, depth: int) -> StoredCause:
-    for kind, head in _rows_by_start().get(text[:_START], ()) if depth else ():
+    rows = _rows_by_start()  # those that begin with a value come last
+    for kind, head in (*rows.get(text[:_START], ()), *rows[""]) if depth else ():
         if text.startswith(head) and (values := _values(kind, text[len(head) :])) is not None:
             subject = values.get("subject", "").replace(_SPACE, " ")
             detail = values.get("detail", "").replace(_SPACE, " ")

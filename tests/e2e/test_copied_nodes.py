@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from shoal.model.node_identity import IS_COPY
+from shoal.model.stored_causes import Why
 from tests.e2e.cluster import Cluster
 from tests.polling import eventually
 
@@ -55,7 +55,9 @@ def await_db(cluster: Cluster, host: str) -> dict[str, str]:
 
 def await_refusal(cluster: Cluster, host: str) -> None:
     eventually(
-        lambda: cluster.call(host, "/info")["Swarm"]["Error"], lambda e: IS_COPY in e, 90
+        lambda: cluster.call(host, "/info")["Swarm"]["Error"],
+        lambda e: Why.IS_COPY().text in e,
+        90,
     )
     eventually(lambda: cluster.containers_on(host, "db"), lambda found: not found)
 

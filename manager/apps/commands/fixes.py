@@ -48,6 +48,7 @@ from shoal.model.objects import Service
 from shoal.model.rollouts import AppRollout, Phase, StepState
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import UpdateState
+from shoal.model.stored_causes import Why, parse_cause
 
 _WRITE_SECONDS = 30.0
 """After this time the request fails, though the stored rollout may still write the service."""
@@ -235,9 +236,9 @@ class Fixes:
     def _still_waiting(self, names: Sequence[str]) -> str:
         rollout = self._view.keyed(AppRollout, self._app)
         state = rollout.services[names[0]].now if rollout is not None else StepState()
-        why = f": it waits {state.detail}" if state.detail.startswith("for ") else ""
-        if state.detail and not why:
-            why = f" ({state.state.lower()}: {state.detail})"
+        why = f" ({state.state.lower()}: {state.detail})" if state.detail else ""
+        if parse_cause(state.detail).kind is Why.STEP_WAITS:
+            why = f": it waits {state.detail}"
         others = f", nor {first_names(names[1:], _NAMED)}" if names[1:] else ""
         return (
             f"{names[0]} is not changed yet{others}{why}. The change is stored, and its rollout"

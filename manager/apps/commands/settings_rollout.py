@@ -20,6 +20,7 @@ from shoal.model.api.app_settings import SettingsChange
 from shoal.model.api.apps import DeployEvent, Verdict
 from shoal.model.changes import Change, Group
 from shoal.model.git.reviews import SCOPE_SUFFIX
+from shoal.model.stored_causes import Why, parse_cause
 
 Verify = Callable[[Send, Verdict, list[str]], Awaitable[None]]
 """Checks that the given services respond, and sends the verdict."""
@@ -96,7 +97,9 @@ class SettingsRollout:
     def _reporter(self, send: Send) -> Send:
         async def report(event: DeployEvent) -> None:
             if event.verdict is not None and not event.verdict.succeeded:
-                outcome = event.verdict.summary.partition("; run `shoal rollback")[0]
+                outcome = event.verdict.summary
+                if parse_cause(outcome).kind is Why.UNANSWERED:  # without its own advice
+                    outcome = Why.UNANSWERED(self._app).text
                 advice = "try again with `shoal env apply`"
                 if isinstance(self._intent, ChangeDomains):
                     advice = "see `shoal domain ls`"

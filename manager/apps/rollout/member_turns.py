@@ -148,7 +148,7 @@ class MemberTurns:
 
     def _wait(self, service: ServiceDecider, names: Sequence[str], what: str) -> None:
         why = "members are updated one at a time"
-        service.show("Waiting", f"for {self._listed(names)} to {what}: {why}")
+        service.wait_for(f"{self._listed(names)} to {what}: {why}")
 
     def _give_up_in_time(self, service: ServiceDecider, needed: Sequence[str]) -> None:
         if self._is_busy:

@@ -56,7 +56,7 @@ from shoal.model.rollouts import UNWRITTEN, Phase, StepState, StepTimers, Troubl
 from shoal.model.sidecars import owner_names
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.states import FailureAction, UpdateOrder, UpdateState
-from shoal.model.stored_causes import NO_ROOM, parse_cause
+from shoal.model.stored_causes import NO_ROOM, Why, parse_cause
 from shoal.model.validate.spec_errors import plain_sentence
 
 _AWAITED = {
@@ -144,6 +144,9 @@ class ServiceDecider:
 
     def show(self, word: str, detail: str = "", phase: Phase | None = None) -> None:
         self.state = replace(self.state, phase=phase or self.phase, state=word, detail=detail)
+
+    def wait_for(self, what: str) -> None:
+        self.show("Waiting", Why.STEP_WAITS(detail=what).text)
 
     def write(self, effect: Effect) -> bool:
         """Ask for an effect, unless it was just tried. Return whether it has succeeded."""
@@ -282,7 +285,7 @@ class ServiceDecider:
                 self.skip(f"it depends on {other.name}")
                 return False
         if awaited:
-            self.show("Waiting", f"for {', '.join(awaited)}")
+            self.wait_for(", ".join(awaited))
         return not awaited
 
     def _goes_before_promotion(self) -> bool:

@@ -21,8 +21,8 @@ from manager.orchestration.orchestrator.fallback import earlier_working_spec
 from manager.orchestration.orchestrator.slots import compare_specs
 from manager.view import View, is_stopped
 from shoal.model.apps.versions import AppVersion
-from shoal.model.canary.records import NOT_PROMOTED
 from shoal.model.rollouts import UNWRITTEN, Phase, Trouble
+from shoal.model.stored_causes import Why
 from shoal.model.volumes.data_mounts import Storage, data_mounts
 
 _BUSY = (Phase.CANARY, Phase.REMOVING, Phase.WATCHING)
@@ -110,7 +110,7 @@ class _Pass:
         if service.phase is not Phase.WAITING or service.refusal:
             return service.phase in UNWRITTEN and not service.refusal
         if self._awaits_promotion(name):
-            service.show("Waiting", "for the canary to be promoted")
+            service.wait_for("the canary to be promoted")
             return False
         return not (self._awaits_removals(service) or self._awaits_storage(service))
 
@@ -121,7 +121,7 @@ class _Pass:
             service.begin()
             budget.reserve(service.step, is_written=False)
         else:
-            service.show("Waiting", "for other services to finish their updates")
+            service.wait_for("other services to finish their updates")
 
     def _settle(self) -> bool:
         """Once nothing else goes on, fail the refused services. Return whether it is held."""
@@ -189,7 +189,7 @@ class _Pass:
                 service.skip(f"{giver.name} still has the data that it was to get")
                 return True
             if not giver.is_done:
-                service.show("Waiting", f"for {giver.name} to give up its data")
+                service.wait_for(f"{giver.name} to give up its data")
                 return True
         return False
 
@@ -210,7 +210,7 @@ class _Pass:
             is_deferred = name in self._deferred and service.phase is Phase.WAITING
             is_unpromoted = service.holds and service.awaits_canary
             if failed and (is_deferred or is_unpromoted) and not service.is_done:
-                service.skip(f"{failed.name} {NOT_PROMOTED}")
+                service.skip(Why.NOT_PROMOTED(failed.name).text)
         if failed and all(map(self._is_unwritten, self._holding)):
             for service in self.services.values():
                 is_dependency = service.precedes_promotion and not service.holds
@@ -219,7 +219,7 @@ class _Pass:
                 ):
                     continue
                 if is_dependency and is_undone_by_abort(self._view, service.step):
-                    service.undo(f"{failed.name} {NOT_PROMOTED}")
+                    service.undo(Why.NOT_PROMOTED(failed.name).text)
 
     def _is_unwritten(self, held: ServiceDecider) -> bool:
         """Whether a held service has its old spec, which needs no new dependency."""

@@ -35,12 +35,13 @@ from manager.orchestration.scheduler.volume_holds import users_of
 from manager.store.keyed_changes import put
 from manager.view import is_stopped, primary_of
 from manager.volume_moves import places_of
-from shoal.model.api.volume_backups import WAITING_STEP, BackupSource, RestoreState
+from shoal.model.api.volume_backups import BackupSource, RestoreState
 from shoal.model.changes import Change, Update
 from shoal.model.errors import ClusterError, Conflict, FailedPrecondition, NotFound, Unavailable
 from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.stack_labels import APP_LABEL
+from shoal.model.stored_causes import Why
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore, RestoredVolume, VolumeOrigin
 from shoal.model.volumes.snapshot_content import BEFORE_RESTORE, SnapshotContent
@@ -52,7 +53,6 @@ _IMAGE_WAIT = timedelta(seconds=30)
 _LONGEST_START = timedelta(minutes=30)
 _REPORT_SECONDS = 60.0
 _MAX_STEPS = 200
-_WARNING = "Warning: "
 
 
 class RestoreJob:
@@ -99,7 +99,7 @@ class RestoreJob:
         def decide() -> list[Change]:
             stored = self._view.keyed(AppRestore, self._restore.app)
             if stored is None or stored.run != self._restore.run or stored.has_ended:
-                raise Conflict("the restore was cancelled")
+                raise Conflict(Why.RESTORE_CANCELLED().text)
             return [Update(replace(stored, **fields)), *others()]
 
         await self._tools.commit.write_decided("restore", decide)
@@ -113,7 +113,7 @@ class RestoreJob:
 
     async def _warn(self, warnings: Iterable[str]) -> None:
         """Record warnings, however many steps there are."""
-        if new := [f"{_WARNING}{warning}" for warning in warnings]:
+        if new := [Why.WARNING(detail=warning).text for warning in warnings]:
             await self._write(steps=(*self._restore.steps, *new))
 
     def _source(self) -> BackupSource | None:
@@ -211,8 +211,11 @@ class RestoreJob:
             await self._tools.node_volumes.create(*_place(volume), {APP_LABEL: restore.app})
         await self._wait_for_reports(named)
         await self._step(
-            f"{WAITING_STEP} of {restore.app}, because only its database can load"
-            " a dump. Its services will start with the restored data",
+            Why.WAITS_FOR_DEPLOY(
+                restore.app,
+                "because only its database can load a dump. Its services will start with the"
+                " restored data",
+            ).text,
             state=RestoreState.WAITING,
         )
         left = (restore.created_at + DEPLOY_WAIT - self._tools.clock.now()).total_seconds()
@@ -361,7 +364,9 @@ class RestoreJob:
     async def _report_missing_images(self) -> list[str]:
         restore = self._restore
         missing = list(missing_images(self._view, restore.volumes, restore.created_at))
-        await self._warn(text for text in missing if f"{_WARNING}{text}" not in restore.steps)
+        await self._warn(
+            text for text in missing if Why.WARNING(detail=text).text not in restore.steps
+        )
         return missing
 
 

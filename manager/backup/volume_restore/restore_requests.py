@@ -22,6 +22,7 @@ from shoal.model.api.volume_backups import (
 from shoal.model.api.volume_transfer import VolumeHold
 from shoal.model.changes import Delete, Group, Update
 from shoal.model.errors import Conflict, FailedPrecondition, NotFound
+from shoal.model.stored_causes import Why
 from shoal.model.unfinished_restores import UnfinishedRestore
 from shoal.model.volume_backups import AppRestore
 
@@ -69,7 +70,7 @@ def cancel_restore(view: View, app: str, now: datetime) -> Group:
     ended = replace(
         restore,
         state=RestoreState.FAILED,
-        error=f"the restore was cancelled. {aftermath(restore)}",
+        error=Why.RESTORE_CANCELLED(detail=f". {aftermath(restore)}").text,
         sealed=b"",
         updated_at=now,
     )

@@ -17,7 +17,7 @@ from shoal.model.api.apps import Verdict
 from shoal.model.api.canaries import CanaryDecision
 from shoal.model.api.route import Route
 from shoal.model.api.shoal_routes import CANARY_PROMOTE
-from shoal.model.canary.records import NOT_PROMOTED
+from shoal.model.stored_causes import Why, parse_cause
 
 
 def add_decision_arguments(parser: argparse.ArgumentParser) -> None:
@@ -61,7 +61,7 @@ def aborted(verdict: Verdict) -> Verdict:
     own = [failures[canary.service] for canary in canaries if canary.service in failures]
     if not own or not all(failure.rolled_back for failure in own):
         return verdict
-    if any(failure.message.endswith(NOT_PROMOTED) for failure in verdict.failures):
+    if any(parse_cause(one.message).kind is Why.NOT_PROMOTED for one in verdict.failures):
         return verdict
     app, current = verdict.status.name, verdict.status.version
     rest = f"{app} is at version {current}"

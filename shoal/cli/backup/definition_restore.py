@@ -34,6 +34,7 @@ from shoal.model.api.shoal_routes import (
 )
 from shoal.model.api.volume_backups import RestoreState, RestoreStatus
 from shoal.model.errors import FailedPrecondition, PermissionDenied
+from shoal.model.stored_causes import Why, parse_cause
 
 
 class _NoBody(Struct):
@@ -116,6 +117,6 @@ async def _finished(client: Client, status: RestoreStatus) -> RestoreStatus:
     while status.state is not RestoreState.DONE:
         status = await next_status(client, status, follower)
     for step in status.steps[shown:]:
-        if step.startswith("Warning"):
+        if parse_cause(step).kind is Why.WARNING:
             print(printable(step))
     return status

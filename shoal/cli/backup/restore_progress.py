@@ -10,13 +10,13 @@ from shoal.cli.confirmation import confirm, has_terminal
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_RESTORE_STATUS
 from shoal.model.api.volume_backups import (
-    WAITING_STEP,
     RestoreState,
     RestoreStatus,
     app_command,
 )
 from shoal.model.errors import Conflict, FailedPrecondition
 from shoal.model.formats.wording import utc_text
+from shoal.model.stored_causes import Why, parse_cause
 
 
 async def is_confirmed(
@@ -50,7 +50,7 @@ async def follow_restore(
     follower.hint = f"The restore goes on{rest}. To end it: {cancel}"
     while True:
         for step in status.steps[shown:]:
-            if not (will_deploy and step.startswith(WAITING_STEP)):
+            if not (will_deploy and parse_cause(step).kind is Why.WAITS_FOR_DEPLOY):
                 print(printable(step), flush=True)
             follower.note_progress()
         shown = len(status.steps)
@@ -73,7 +73,8 @@ async def next_status(
     follower.remind(f"Still restoring {before.app}")
     status = await poll_restore(client, before, follower)
     if status.state is RestoreState.FAILED:
-        hint = "" if "cancelled" in status.error else " `shoal status` shows what to do next."
+        is_cancelled = parse_cause(status.error).kind is Why.RESTORE_CANCELLED
+        hint = "" if is_cancelled else " `shoal status` shows what to do next."
         raise FailedPrecondition(f"{status.error.rstrip('.')}.{hint}")
     return status
 

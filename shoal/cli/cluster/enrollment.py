@@ -28,7 +28,7 @@ from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions
 from shoal.model.errors import ClusterError, FailedPrecondition
-from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
+from shoal.model.stored_causes import COPIES, Why, parse_cause
 
 _START_SECONDS = 120
 _ADMISSION_SECONDS = 30
@@ -202,7 +202,7 @@ class Enrollment:
     async def finish(self, cluster: Client, cluster_id: str, recruit: Recruit) -> None:
         """Save a host that has become a node, and wait until it has its role."""
         state = await Follower().ask(swarm_state, recruit.client)
-        if state.error.startswith((IS_COPY, MAY_BE_COPY)):  # the saved address is another's
+        if parse_cause(state.error).kind in COPIES:  # the saved address is another's
             raise FailedPrecondition(state.error)
         node = await Follower().ask(inspect_node, cluster, state.node_id)
         saved = SavedNode(
@@ -249,7 +249,7 @@ async def _is_copy(cluster: Client, recruit: Recruit) -> bool:
     follower = Follower()
     while True:
         state = await follower.poll(swarm_state, recruit.client)
-        if state.error.startswith(IS_COPY):
+        if parse_cause(state.error).kind is Why.IS_COPY:
             return True
         node = await follower.ask(inspect_node, cluster, state.node_id)
         if not state.error and node.name == recruit.facts.hostname:

@@ -38,6 +38,7 @@ from shoal.model.recreation import (
     RecreationStatus,
     StartRequest,
 )
+from shoal.model.stored_causes import Why, parse_cause
 from shoal.model.take_over import TAKE_OVER_COMMAND
 
 _STATUS = "shoal status"
@@ -169,7 +170,9 @@ class RecreatedApps:
             elif app in self._held and follower.waited - swapped_at > _HEAD_START_SECONDS:
                 await self._start(app)
             status = await poll_restore(self._client, status, follower)
-        self._remarks += (step for step in status.steps if step.startswith("Warning: "))
+        self._remarks += (
+            step for step in status.steps if parse_cause(step).kind is Why.WARNING
+        )
         if status.state is RestoreState.FAILED:
             raise FailedPrecondition(status.error)
 

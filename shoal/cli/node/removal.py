@@ -22,6 +22,7 @@ from shoal.cli.node.roles import find_nodes, remaining_manager
 from shoal.cli.subcommands import Subcommands
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryItem
+from shoal.model.api.missing_answers import missing_answer
 from shoal.model.api.replicated_volumes import CopyState
 from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import counted, first_names
@@ -91,6 +92,7 @@ async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
     path = shoal_routes.INVENTORY.path(kind="volumes")
     volumes = await cluster.get(path, Inventory, query={"all": "1"})
     down = {node.id for node in nodes if not node.is_ready}
+    silent = {missing.node for missing in map(missing_answer, volumes.notices) if missing}
     losses = list(lost_copies(volumes, {node.id for node in nodes}, down))
     for node in nodes:
         own = [v for v in volumes.items if node.id in v.nodes and v.detail == "local"]
@@ -101,7 +103,7 @@ async def lost_data(cluster: Client, nodes: Sequence[Node]) -> list[str]:
                 f"the cluster loses the data in {_volumes_on(node, own)}. To keep a volume,"
                 f" first run: shoal volume move VOLUME --node {node.name} --to NODE"
             )
-        elif any(f" of {node.name} are missing: " in notice for notice in volumes.notices):
+        elif node.name in silent:
             losses.append(
                 f"{node.name} did not list its volumes. If it has any, the cluster loses their"
                 " data"

@@ -49,8 +49,8 @@ from shoal.model.errors import (
     Unavailable,
 )
 from shoal.model.mesh import MeshPeer, MeshTopology
-from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
 from shoal.model.spec.cluster import RemoteManagers
+from shoal.model.stored_causes import COPIES, parse_cause
 from shoal.model.validate.mesh import canonical_options, is_in_mesh, usable_addresses
 
 _SEARCH_SECONDS = 30
@@ -212,7 +212,7 @@ async def _find_peer(host: RemoteHost, topology: MeshTopology) -> MeshPeer:
 
 async def _check_is_no_copy(cluster: Client, host: SwarmState, manager: SwarmState) -> None:
     """A refused copy gets the node's endpoint and saved address only if the original is off."""
-    if not host.error.startswith((IS_COPY, MAY_BE_COPY)):
+    if parse_cause(host.error).kind not in COPIES:
         return
     if not manager.has_quorum or not (await inspect_node(cluster, host.node_id)).is_down:
         raise FailedPrecondition(

@@ -11,6 +11,7 @@ from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
 from shoal.model.api.apps import ServiceFailure, ServiceStatus, Verdict
 from shoal.model.ingress.routes import certificate_names
+from shoal.model.stored_causes import Why
 
 _ADVICE = "Check that it listens on 0.0.0.0, on the port set in the project or the image."
 
@@ -61,7 +62,7 @@ async def verify(
 
 def unanswered_summary(app: str, version: int) -> str:
     advice = f"; run `shoal rollback {app}` to roll back" if version > 1 else ""
-    return f"{app} does not respond, and was not rolled back{advice}"
+    return Why.UNANSWERED(app, advice).text
 
 
 def unchecked_summary(app: str, obstacle: str) -> str:

@@ -29,9 +29,6 @@ from shoal.model.api.repositories import Retention
 from shoal.model.backup import Credentials, Destination
 from shoal.model.formats.json_names import FullJSON
 
-WAITING_STEP = "Waiting for the first deploy"
-"""The start of the last step of a restore that is `waiting`."""
-
 
 class VolumeSelection(FullJSON, frozen=True, kw_only=True):
     """The apps whose volumes the schedule covers; all, also future ones, if `apps` is empty."""

@@ -20,8 +20,6 @@ CANDIDATE_OF_LABEL = "io.shoal.canary-of"
 """On the temporary service that runs a new version: the name of the service that it copies."""
 PREVIEW_PARAMETER = "shoal-preview"
 """The query parameter that has the preview key."""
-NOT_PROMOTED = "was not promoted"
-"""Ends the reason why a failed hold skips another service, or rolls it back."""
 
 
 class CanaryMode(StrEnum):

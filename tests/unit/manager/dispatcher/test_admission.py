@@ -14,10 +14,11 @@ from manager.store.commit import Commit
 from manager.store.tables import Tables
 from shoal.model.assignment import Stamp
 from shoal.model.errors import AlreadyExists, Unavailable
-from shoal.model.node_identity import IS_COPY, MAY_BE_COPY, Machine, NodeHolder
+from shoal.model.node_identity import Machine, NodeHolder
 from shoal.model.objects import Node, NodeDescription, NodeReport
 from shoal.model.shutdowns import MachineReport, NodeShutdown
 from shoal.model.states import NodeState
+from shoal.model.stored_causes import Why
 from tests.builders import START, make_cluster, make_node
 from tests.unit.manager.dispatcher.simulated_managers import until, world
 from tests.unit.shoal.common.trusted import FixedClock
@@ -191,13 +192,13 @@ async def test_managers_agree_on_a_copy_until_it_is_gone(cure, monkeypatch) -> N
         await made.commit(Node(id="w2"), earlier)  # the node that the copy has overwritten
         first, second = made.managers.values()
         session = await register(first, ORIGINAL)
-        with pytest.raises(Unavailable, match=MAY_BE_COPY):
+        with pytest.raises(Unavailable, match=Why.MAY_BE_COPY().text):
             await register(second, CLONE)
         await until(lambda: first.sessions.is_contested(session))
         later = clock.now() + timedelta(seconds=1)
         monkeypatch.setattr(clock, "now", lambda: later)
         await first.sessions.defend(session)
-        with pytest.raises(AlreadyExists, match=f"{IS_COPY} w1 at 192.0.2.1"):
+        with pytest.raises(AlreadyExists, match=Why.IS_COPY(detail="w1 at 192.0.2.1").text):
             await register(second, CLONE)
         await asyncio.sleep(0.1)
         node = made.memory.node("w1")

@@ -54,6 +54,16 @@ RELEASED = {
         "the scheduler", "KeyError('a: b')"
     ),
     # Since 0.2, 0.3 or 0.4.
+    "this machine is a copy of node w1, which is": Why.IS_COPY(detail="w1, which is"),
+    "this machine may be a copy of node w1: it": Why.MAY_BE_COPY(detail="w1: it"),
+    "Warning: db has no image": Why.WARNING(detail="db has no image"),
+    "Waiting for the first deploy of shop, because": Why.WAITS_FOR_DEPLOY("shop", "because"),
+    "the restore was cancelled. Nothing": Why.RESTORE_CANCELLED(detail=". Nothing"),
+    "for db, cache": Why.STEP_WAITS(detail="db, cache"),
+    "web was not promoted": Why.NOT_PROMOTED("web"),
+    "shop does not respond, and was not rolled back; run `shoal rollback shop` to roll back": (
+        Why.UNANSWERED("shop", "; run `shoal rollback shop` to roll back")
+    ),
     "task: non-zero exit (137): out of memory": Why.EXITED_BECAUSE(
         "137", inner=Why.OUT_OF_MEMORY()
     ),

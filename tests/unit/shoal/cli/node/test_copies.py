@@ -14,7 +14,7 @@ from shoal.cli.cluster.progress import open_progress
 from shoal.cli.node import repair
 from shoal.model.api.mesh import MeshHostOptions
 from shoal.model.errors import ClusterError
-from shoal.model.node_identity import IS_COPY, MAY_BE_COPY
+from shoal.model.stored_causes import Why
 from tests.unit.manager.api.manager_api import manager_api
 from tests.unit.shoal.cli.node.test_guards import RunningHost, host_in, node_command
 
@@ -23,8 +23,8 @@ from tests.unit.shoal.cli.node.test_guards import RunningHost, host_in, node_com
     ("hostname", "error", "outcome"),
     [
         ("w1", "", "node"),
-        ("w2", f"{IS_COPY} w1", "new"),
-        ("w1", f"{MAY_BE_COPY} w1", "refused"),
+        ("w2", Why.IS_COPY(detail="w1").text, "new"),
+        ("w1", Why.MAY_BE_COPY(detail="w1").text, "refused"),
         ("w2", "", "refused"),
     ],
 )
@@ -62,4 +62,6 @@ async def test_repair_refuses_the_copy_of_a_running_node(tmp_path: Path) -> None
         host = SwarmState(node_id=(await inspect_node(cluster, "w1")).id)
         await repair._check_is_no_copy(cluster, host, manager)
         with pytest.raises(ClusterError, match="shoal node add"):
-            await repair._check_is_no_copy(cluster, replace(host, error=IS_COPY), manager)
+            await repair._check_is_no_copy(
+                cluster, replace(host, error=Why.IS_COPY().text), manager
+            )
