@@ -127,9 +127,7 @@ async def _find_container(client: Client, name: str) -> str:
         raise InvalidArgument(f"specify which service: {choices}")
     if target.services and target.services[0].state == "asleep":
         await _wake(client, name.partition("/")[0], target)
-        replicas = await Follower().ask(list_replicas, client, target)
-    else:
-        replicas = await list_replicas(client, target)
+    replicas = await Follower().ask(list_replicas, client, target)
     live = [replica for replica in replicas if replica.is_live]
     if not live:
         raise FailedPrecondition(

@@ -153,9 +153,13 @@ def test_command_gives_up_if_the_cluster_never_returns(row: Row, fault: Fault, s
     at = last_poll(calm, row)
     if isinstance(row.script[calm.carried_out[at].route], Lines):
         fault = Fault.DROPPED  # planning a deploy may take any time, so silence is no fault
+    elif calm.carried_out[at].route == api.FLOATING_IP_STATUS:
+        fault = Fault.HUNG  # the nodes know the holder without a quorum
     status, output, _ = shoal(row, at, fault, 24 * 3600)
     assert status == 1, output
-    assert re.search("does not have a leader|has no quorum|respond|not yet at the new", output)
+    assert re.search(
+        "not have a leader|no quorum|respond|not yet at the new|is not running", output
+    )
 
 
 def follower_calls() -> Iterator[tuple[str, range]]:
