@@ -102,6 +102,7 @@ SHARED_MODULES = (
     "shoal.model.validate.node",
     "shoal.model.volumes.copies_label",
     "shoal.model.volumes.data_mounts",
+    "shoal.model.volumes.database_files",
     "shoal.model.volumes.dump_settings",
     "shoal.model.volumes.locations",
     "shoal.model.volumes.written_volumes",
