@@ -1,25 +1,13 @@
 """The table of the commands that wait, each with what a manager answers while it works."""
 
 from collections.abc import Awaitable, Callable, Mapping
-from pathlib import Path
-from types import SimpleNamespace
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from shoal.cli.apps import exec as exec_command
-from shoal.cli.apps.display import PlainDisplay
-from shoal.cli.backup import after_restore, restore_mesh
 from shoal.cli.backup.host_volume import wait_for_reboots
 from shoal.cli.client.api import Client
-from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
-from shoal.cli.cluster import create, enrollment, lost_quorum, recreation, upgrade
-from shoal.cli.cluster.from_backup import Backup
-from shoal.cli.cluster.progress import HostProgress
-from shoal.cli.migrate import inventory, services
-from shoal.cli.migrate.groups import Member
-from shoal.cli.migrate.progress import Phase, Progress
-from shoal.cli.node import add, repair
 from shoal.model.access.api import Invitation
 from shoal.model.api import docker_routes as docker
 from shoal.model.api import git_routes as git
@@ -37,8 +25,6 @@ from shoal.model.api.dns import AddedNames, DnsStatus, NameStatus, ZoneStatus
 from shoal.model.api.domains import DnsCheck, DnsState, DomainList, DomainSource, DomainStatus
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.api.hosts import HostForecast, Inventory
-from shoal.model.api.mesh import HostMesh, MeshMembership, MeshPath, MeshStatus
-from shoal.model.api.packages import HostPackages
 from shoal.model.api.reboots import (
     PlannedReboot,
     RebootPlan,
@@ -76,18 +62,9 @@ from shoal.model.backup import BackupStatus
 from shoal.model.ingress.api import IngressHost, IngressStatus
 from shoal.model.ingress.certificates import CertificateState, CertificateStatus
 from shoal.model.ingress.floating_ip import FloatingIPStatus
-from shoal.model.mesh import MeshPeer, MeshTopology
-from shoal.model.recreation import (
-    LaterApps,
-    LaterDefinition,
-    LostDataRestore,
-    Origin,
-    RecreatedService,
-    RecreationStatus,
-)
+from shoal.model.mesh import MeshTopology
 from shoal.model.releases import Format, MemberFormat, NodeRelease, UpgradeStatus
 from shoal.model.spec.cluster import NAME_LABEL
-from shoal.model.take_over import TakeOverStatus
 from tests.builders import START, make_spec
 from tests.unit.shoal.cli.following.scripted_manager import Lines
 
@@ -110,7 +87,7 @@ class Row(NamedTuple):
     election: float = 25
 
 
-def _node(name: str, role: str = "worker", *, is_member: bool = False, **spec: str) -> dict:
+def node_json(name: str, role: str = "worker", *, is_member: bool = False, **spec: str) -> dict:
     return {
         "ID": name,
         "Spec": {"Role": role, **spec},
@@ -120,22 +97,22 @@ def _node(name: str, role: str = "worker", *, is_member: bool = False, **spec: s
     }
 
 
-def _task(state: str, node: str = "w1", desired: str = "running") -> dict:
+def task_json(state: str, node: str = "w1", desired: str = "running") -> dict:
     status = {"State": state, "Timestamp": START, "ContainerStatus": {"ContainerID": "c"}}
     place = {"ID": node, "ServiceID": "s", "Slot": 1, "NodeID": node, "CreatedAt": START}
     return {**place, "DesiredState": desired, "Status": status}
 
 
-def _info(cluster: str = "c", **swarm: object) -> dict:
+def info_json(cluster: str = "c", **swarm: object) -> dict:
     own = {"NodeID": "m1", "ControlAvailable": True, "Cluster": {"ID": cluster}}
     return {"Name": "m1", "Swarm": own | swarm}
 
 
-M1, W1 = _node("m1", "manager", is_member=True), _node("w1")
-PROMOTED = _node("w1", "manager", is_member=True)
-DEMOTING = _node("w1", is_member=True)
-DRAINED = _node("w1", Availability="drain")
-MOVED = [_task("shutdown", desired="shutdown"), _task("running", "w2")]
+M1, W1 = node_json("m1", "manager", is_member=True), node_json("w1")
+PROMOTED = node_json("w1", "manager", is_member=True)
+DEMOTING = node_json("w1", is_member=True)
+DRAINED = node_json("w1", Availability="drain")
+MOVED = [task_json("shutdown", desired="shutdown"), task_json("running", "w2")]
 SERVICE = {"ID": "s", "Version": {"Index": 1}, "Spec": make_spec()}
 WEB = ServiceStatus(name="web", id="s", image="web", state="running")
 SHOP = AppStatus(name="shop", version=2, services=(WEB,))
@@ -155,7 +132,7 @@ ANY_COMMAND = {
     api.DOMAIN_LIST: DomainList(),
     api.FLOATING_IP_STATUS: FloatingIPStatus(),
     api.REPLICATED_VOLUME_LIST: [],
-    docker.INFO: _info(),
+    docker.INFO: info_json(),
     docker.SWARM_INSPECT: {"Version": {}, "Spec": {"Labels": {NAME_LABEL: "prod"}}},
     docker.NODE_LIST: [M1, W1],
     docker.NODE_INSPECT: W1,
@@ -197,7 +174,7 @@ APPS = [
         {
             api.APP_INSPECT: ASLEEP,
             api.APP_START: ROLLOUT,
-            docker.TASK_LIST: ([_task("starting")], [_task("running")]),
+            docker.TASK_LIST: ([task_json("starting")], [task_json("running")]),
         },
         steps=_wake,
     ),
@@ -213,7 +190,7 @@ def _backups(*changes: dict) -> tuple[VolumeBackupStatus, ...]:
     return tuple(VolumeBackupStatus(now=START, volumes=(volume,)) for volume in volumes)
 
 
-def _restore(*states: str) -> tuple[RestoreStatus, ...]:
+def restores(*states: str) -> tuple[RestoreStatus, ...]:
     begun = RestoreStatus(id="r", app="shop", state=RestoreState.RUNNING, started_at=START)
     return tuple(replace(begun, state=RestoreState(state)) for state in states)
 
@@ -255,8 +232,8 @@ BACKUPS = [
         api.APP_RESTORE,
         {
             api.APP_RESTORE_PLAN: RestorePlan(app="shop", from_app="shop", volumes=(PLANNED,)),
-            api.APP_RESTORE: _restore("running"),
-            api.APP_RESTORE_STATUS: _restore("running", "done"),
+            api.APP_RESTORE: restores("running"),
+            api.APP_RESTORE_STATUS: restores("running", "done"),
         },
         "Restored shop",
     ),
@@ -267,8 +244,8 @@ BACKUPS = [
             api.DEFINITION_RESTORE_PLAN: DefinitionRestorePlan(
                 app="shop", cluster="c", definition="d", volumes=(PLANNED,)
             ),
-            api.DEFINITION_RESTORE_VOLUMES: _restore("running"),
-            api.APP_RESTORE_STATUS: _restore("running", "waiting", "running", "done"),
+            api.DEFINITION_RESTORE_VOLUMES: restores("running"),
+            api.APP_RESTORE_STATUS: restores("running", "waiting", "running", "done"),
             api.DEFINITION_RESTORE_DEPLOY: DefinitionDeploy(version=1),
             api.DEFINITION_RESTORE_FOLLOW: ROLLOUT,
         },
@@ -333,7 +310,7 @@ VOLUMES = [
 ]
 
 
-def _ingress(*states: str) -> tuple[IngressStatus, ...]:
+def ingresses(*states: str) -> tuple[IngressStatus, ...]:
     hosts = (IngressHost(name="m1", address="192.0.2.1", state=state) for state in states)
     return tuple(IngressStatus(on=True, hosts=(host,), pinned_image="new") for host in hosts)
 
@@ -349,7 +326,7 @@ def _dns(command: str, route: Route, answer: object, last: str, says: str) -> Ro
     return Row(command, route, script, says, election=200)
 
 
-TRAEFIK = {api.INGRESS_STATUS: _ingress("starting", "starting", "running")}
+TRAEFIK = {api.INGRESS_STATUS: ingresses("starting", "starting", "running")}
 FLOATING = FloatingIPStatus(address="192.0.2.50", is_active=True)
 CERTIFICATE = CertificateStatus(name="a.example.com", state=CertificateState.PENDING)
 DOMAIN = DomainStatus(
@@ -360,7 +337,7 @@ INGRESS = [
     Row(
         "ingress on",
         api.INGRESS_ENABLE,
-        TRAEFIK | {api.INGRESS_ENABLE: _ingress("starting")},
+        TRAEFIK | {api.INGRESS_ENABLE: ingresses("starting")},
         "The ingress is on",
     ),
     Row(
@@ -368,7 +345,7 @@ INGRESS = [
         api.INGRESS_ENABLE,
         {
             **TRAEFIK,
-            api.INGRESS_ENABLE: _ingress("starting"),
+            api.INGRESS_ENABLE: ingresses("starting"),
             api.FLOATING_IP_SET: FLOATING,
             api.FLOATING_IP_STATUS: (FLOATING, FLOATING, replace(FLOATING, holders=("m1",))),
         },
@@ -430,7 +407,7 @@ def _queue(phase: str, state: str = "running") -> RebootStatus:
     return RebootStatus(queue=queue)
 
 
-def _formats(own: int) -> UpgradeStatus:
+def formats(own: int) -> UpgradeStatus:
     member = MemberFormat(version="", current=Format(state=own), newest=Format(state=2))
     node = NodeRelease(id="m1", hostname="m1", is_manager=True, version="1", member=member)
     return UpgradeStatus(nodes=(node,), format=Format(state=2))
@@ -440,7 +417,7 @@ DRAIN = {
     api.NODE_FORECAST: HostForecast(services=(), loses_quorum=False, notices=()),
     api.NODE_SET_AVAILABILITY: {},
     docker.NODE_INSPECT: DRAINED,
-    docker.TASK_LIST: (*[[_task("running")]] * 5, MOVED),
+    docker.TASK_LIST: (*[[task_json("running")]] * 5, MOVED),
 }
 ROLE = {docker.NODE_UPDATE: {}}
 TOPOLOGY = MeshTopology(subnet="10.0.0.0/24")
@@ -460,7 +437,7 @@ NODES = [
     Row(
         "node promote w1",
         docker.NODE_UPDATE,
-        ROLE | {docker.NODE_INSPECT: (W1, W1, _node("w1", "manager"), PROMOTED)},
+        ROLE | {docker.NODE_INSPECT: (W1, W1, node_json("w1", "manager"), PROMOTED)},
         "w1 is a manager",
     ),
     Row(
@@ -485,205 +462,9 @@ NODES = [
     Row(
         "upgrade finish",
         api.UPGRADE_FINISH,
-        {api.UPGRADE_FINISH: _formats(1), api.UPGRADE_STATUS: (_formats(1), _formats(2))},
+        {api.UPGRADE_FINISH: formats(1), api.UPGRADE_STATUS: (formats(1), formats(2))},
         "The cluster has format",
     ),
 ]
 
-PEER = MeshPeer(address="10.0.0.1", public_key="k", is_manager=True)
-MEMBERSHIP = MeshMembership(address=PEER.address, topology=replace(TOPOLOGY, peers=(PEER,)))
-MESH = HostMesh(membership=MEMBERSHIP, public_key="k", device="wg")
-REACHED = replace(MESH, paths=(MeshPath(peer=PEER.address, kind="direct"),))
-NO_QUORUM = _info("", Error="no leader")
-
-
-def _host(client: Client) -> SimpleNamespace:
-    """Stand in for a recruit, a target of an upgrade or a survivor, on which root logs in."""
-
-    async def attempt(*_: object, **__: object) -> SimpleNamespace:
-        return SimpleNamespace(status=1)
-
-    ssh = SimpleNamespace(url="ssh://m1", path="")
-    return SimpleNamespace(
-        name="m1",
-        client=client,
-        endpoint=ssh,
-        host=SimpleNamespace(endpoint=ssh, is_root=True, attempt=attempt),
-        facts=SimpleNamespace(hostname="m1", is_running=False),
-        state=SimpleNamespace(node_id="m1"),
-        is_node=True,
-        was_removed=False,
-        has_build=True,
-        status=None,
-    )
-
-
-def _progress() -> HostProgress:
-    return HostProgress(PlainDisplay())
-
-
-async def _nothing(*_: object, **__: object) -> tuple[()]:
-    return ()
-
-
-async def _create(client: Client) -> None:
-    with edit_clusters() as saved:
-        saved.clusters = [SavedCluster(name="prod")]
-    host = _host(client)
-    host.state.control_available = True
-    adding = enrollment.Enrollment(SimpleNamespace(), _progress())
-    await adding._make_ready(host)
-    creation = object.__new__(create._Creation)
-    vars(creation).update(_enrollment=adding, _progress=_progress(), _name="prod", _backup=None)
-    vars(creation).update(_recruits={"m1": host}, _nodes=[host], _new=[])
-    await creation.form({"m1": set()}, 1, [])
-
-
-async def _add(client: Client) -> None:
-    assert not await enrollment._is_copy(client, _host(client))
-    await enrollment.Enrollment(SimpleNamespace(), _progress()).finish(
-        client, "c", _host(client)
-    )
-    await add._warn_of_layout(client, {}, {"m1"}, has_mesh=True)
-
-
-async def _recreate(client: Client) -> None:
-    facts = SimpleNamespace(cluster_id="c")
-    backup = Backup(file="", facts=facts, snapshot=b"", origin=Origin())
-    await backup.check_continues(client, "m1")
-    apps = recreation.RecreatedApps(client, PlainDisplay())
-    await apps.conclude(await apps.run(Origin()), takes_over=True)
-
-
-async def _upgrade(client: Client) -> None:
-    work = upgrade._Upgrade(SimpleNamespace(version="1", digest=""), _progress(), Path(), None)
-    work._installer = SimpleNamespace(
-        is_installed=bool, deliver=_nothing, switch=_nothing, prune=_nothing
-    )
-    work._targets, work._clients = [_host(client)], {"m1": client}
-    await work._identify(work._targets[0])
-    await work.run(client)
-    await upgrade._conclude(client, "1", {"m1"}, SimpleNamespace(hosts=(), yes=True))
-
-
-async def _recover(client: Client) -> None:
-    await lost_quorum._force(host := _host(client), [host])
-    manager = SimpleNamespace(node_id="m1", name="m1")
-    await lost_quorum._bring_back(
-        client, SimpleNamespace(kept=manager, others=[manager], promoted=[manager])
-    )
-
-
-async def _restore_cluster(client: Client) -> None:
-    await restore_mesh._check_managers_are_lost([client])
-    await restore_mesh._wait_for_paths(client, PEER, [restore_mesh._Node(client, MEMBERSHIP)])
-    await after_restore.conclude_restore(client)
-
-
-async def _import(client: Client) -> None:
-    old, progress = inventory.Service(id="s", spec=make_spec()), Progress(replicas=1, running=1)
-    member = Member(old=old, spec=old.spec, progress=progress, phase=None)
-    await services.set_phase(client, [member], Phase.STOPPED)
-    await services.wait_until_stopped(client, [old], 300)
-    await services.wait_until_running(client, [member], 300)
-
-
-def _recreation(*, is_ready: bool = False, **awaited: tuple[str, ...]) -> RecreationStatus:
-    web = RecreatedService(name="shop_web", app="shop", is_ready=is_ready, is_stuck=True)
-    return RecreationStatus(cluster_id="c", backup_taken_at=START, services=(web,), **awaited)
-
-
-LEFT_TO_DO = {api.TOKEN_LIST: [], git.SOURCE_LIST: [], api.INGRESS_STATUS: _ingress("running")}
-OVER_SSH = [
-    Row(
-        "cluster create",
-        None,
-        {
-            docker.PING: "OK",
-            docker.INFO: (NO_QUORUM, _info()),
-            docker.NODE_INSPECT: (*[_node("m1", "manager")] * 2, M1),
-        },
-        "Ready",
-        _create,
-    ),
-    Row(
-        "cluster create --from",
-        None,
-        {
-            **LEFT_TO_DO,
-            **dict.fromkeys((api.RECREATION_CONTINUE, api.RECREATION_START, api.TAKE_OVER), ""),
-            api.RECREATION_STATUS: (
-                *[_recreation(awaited_data=("shop",))] * 2,
-                *[_recreation()] * 5,
-                _recreation(is_ready=True),
-            ),
-            api.RECREATION_LATER_APPS: LaterApps(apps=("shop",)),
-            api.RECREATION_DEFINITION: LaterDefinition(),
-            api.RECREATION_RESTORE: LostDataRestore(restore=_restore("running")[0]),
-            api.APP_RESTORE_STATUS: _restore("running", "done"),
-            api.TAKE_OVER_STATUS: TakeOverStatus(is_pending=True, paused=("backups",)),
-        },
-        "This cluster has taken over",
-        _recreate,
-    ),
-    Row(
-        "node add",
-        None,
-        {
-            docker.NODE_INSPECT: (W1, *[_node("m1", "manager")] * 3, M1),
-            api.MESH_STATUS: MeshStatus(),
-        },
-        "Ready",
-        _add,
-    ),
-    Row(
-        "cluster upgrade",
-        None,
-        {
-            api.UPGRADE_STATUS: _formats(2),
-            api.INGRESS_STATUS: _ingress("running"),
-            api.HOST_PACKAGE_LIST: tuple(HostPackages(version=v, source="") for v in "001"),
-        },
-        "All nodes run Shoal 1",
-        _upgrade,
-    ),
-    Row(
-        "cluster recover",
-        docker.SWARM_INIT,
-        {docker.SWARM_INIT: "", docker.INFO: (NO_QUORUM, _info()), docker.NODE_INSPECT: M1},
-        "m1 is a manager again",
-        _recover,
-    ),
-    Row(
-        "node repair",
-        None,
-        {
-            docker.INFO: (NO_QUORUM, _info()),
-            api.MESH_TOPOLOGY: MEMBERSHIP.topology,
-            api.MESH_HOST_STATUS: REACHED,
-        },
-        "have a quorum again",
-        lambda client: repair._await_quorum(client, [PEER]),
-    ),
-    Row(
-        "restore",
-        None,
-        {
-            **LEFT_TO_DO,
-            api.HOST_STATE: ({"manager": "m0"}, {"manager": "m0"}, {}),
-            api.MESH_HOST_STATUS: (MESH, MESH, REACHED),
-        },
-        "that has saved this cluster",
-        _restore_cluster,
-    ),
-    Row(
-        "import swarm",
-        docker.SERVICE_UPDATE,
-        {
-            docker.SERVICE_UPDATE: {},
-            docker.TASK_LIST: ([_task("running")], [], [_task("starting")], [_task("running")]),
-        },
-        steps=_import,
-    ),
-]
-ROWS = [*APPS, *BACKUPS, *VOLUMES, *INGRESS, *NODES, *OVER_SSH]
+ROWS = [*APPS, *BACKUPS, *VOLUMES, *INGRESS, *NODES]
