@@ -89,7 +89,7 @@ class StageRunner:
             ClusterError: a step has failed. The steps of other stages are cancelled.
         """
         for warning in self._dockerfile.warnings:
-            await self._output.warn(warning)
+            await self._output.warn(str(warning))
         before_stages = _StageSteps("", 0, self._output)
         for argument in self._dockerfile.global_args:
             async with self._step(before_stages, argument):

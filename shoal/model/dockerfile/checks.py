@@ -8,10 +8,8 @@ InvalidDefinitionDescription and UndefinedVar.
 import re
 from collections.abc import Callable, Iterator, Sequence
 
-import msgspec
-from typing_extensions import override
-
 from shoal.model.dockerfile.instructions import Instruction
+from shoal.model.dockerfile.lines import Finding
 from shoal.model.dockerfile.stages import Dockerfile, Stage
 
 _RESERVED_NAMES = ("context", "scratch")
@@ -23,18 +21,6 @@ _SECRET = re.compile(
 )
 _NO_SECRET = re.compile(r"(?:_|^)public(?:_|$)", re.IGNORECASE)
 _AUTOMATIC = re.compile(r"(?:BUILD|TARGET)(?:PLATFORM|OS|OSVERSION|ARCH|VARIANT)|TARGETSTAGE")
-
-
-class Finding(msgspec.Struct, frozen=True):
-    """One rule's warning about a line."""
-
-    rule: str
-    line: int
-    text: str
-
-    @override
-    def __str__(self) -> str:
-        return f"{self.rule}: {self.text} (line {self.line})"
 
 
 def find(dockerfile: Dockerfile) -> list[Finding]:

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 import msgspec
 
 from shoal.model.dockerfile import checks, lines
+from shoal.model.dockerfile.lines import Finding
 from shoal.model.dockerfile.stages import MAX_INSTRUCTIONS, Dockerfile, parse_dockerfile
 from shoal.model.errors import InvalidArgument, Unimplemented
 from shoal.model.formats.numbers import parse_bool
@@ -17,7 +18,6 @@ from shoal.model.formats.numbers import parse_bool
 _SYNTAX_ARGUMENT = "BUILDKIT_SYNTAX"
 _CHECK_ARGUMENT = "BUILDKIT_DOCKERFILE_CHECK"
 _MAX_WARNINGS = 100
-_EMPTY_LINES = "NoEmptyContinuation"
 _BUILT_IN = re.compile(
     r"(?:docker\.io/)?docker/dockerfile"
     r"(?::(?:latest|labs|1(?:\.\d+){0,2}(?:-labs)?))?(?:@sha256:[0-9a-f]{64})?"
@@ -40,7 +40,7 @@ def parse_buildkit_dockerfile(
 
 def check_dockerfile(
     text: str, name: str, build_args: Mapping[str, str | None]
-) -> list[checks.Finding]:
+) -> list[Finding]:
     """Return a Dockerfile's check findings. Raises like a build if it is invalid."""
     return _findings(*_parse(text, name, build_args))
 
@@ -79,19 +79,12 @@ def _check_options(text: str) -> dict[str, str]:
     return options
 
 
-def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[checks.Finding]:
-    """Return the findings, except skipped rules. Parser warnings have no line."""
+def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[Finding]:
+    """Return the findings, except skipped rules."""
     skipped = {rule.strip() for rule in options.get("skip", "").split(",")}
-    found = [
-        checks.Finding(
-            _EMPTY_LINES if text.startswith(lines.EMPTY_CONTINUATION) else "", 0, text
-        )
-        for text in dockerfile.warnings
-    ]
-    found += checks.find(dockerfile)
     kept = [
         finding
-        for finding in found
+        for finding in (*dockerfile.warnings, *checks.find(dockerfile))
         if not finding.rule or skipped.isdisjoint((finding.rule, "all"))
     ]
     return kept[:_MAX_WARNINGS]
@@ -100,8 +93,7 @@ def _findings(dockerfile: Dockerfile, options: Mapping[str, str]) -> list[checks
 def _with_warnings(dockerfile: Dockerfile, options: Mapping[str, str]) -> Dockerfile:
     """Return the Dockerfile with the check findings as warnings."""
     found = _findings(dockerfile, options)
-    kept = [(finding.rule, str(finding) if finding.line else finding.text) for finding in found]
-    broken = [text for rule, text in kept if rule]
+    broken = [str(finding) for finding in found if finding.rule]
     if broken and parse_bool(options["error"]):
         raise InvalidArgument(f"the Dockerfile fails its checks: {'; '.join(broken)}")
-    return msgspec.structs.replace(dockerfile, warnings=tuple(text for _, text in kept))
+    return msgspec.structs.replace(dockerfile, warnings=tuple(found))

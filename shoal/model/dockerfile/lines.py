@@ -9,13 +9,11 @@ from collections.abc import Iterator, Mapping
 from itertools import islice
 
 import msgspec
+from typing_extensions import override
 
 from shoal.model.dockerfile import heredocs, words
 from shoal.model.dockerfile.heredocs import Heredoc
 from shoal.model.errors import InvalidArgument, Unimplemented
-
-EMPTY_CONTINUATION = "Empty continuation line"
-"""The prefix of the warning about an empty continuation line."""
 
 _MAX_LINE_LENGTH = 65_535
 _DIRECTIVE = re.compile(r"#\s*([a-zA-Z][a-zA-Z0-9]*)\s*=\s*(.*\S|.)\s*$")
@@ -24,6 +22,18 @@ _ESCAPES = ("\\", "`")
 _HEREDOC = re.compile(r"\d*<<-?[^<]+")
 _HEREDOC_INSTRUCTIONS = ("RUN", "COPY", "ADD")
 _BLANKS = re.compile(r"[\t\v\f\r ]+")
+
+
+class Finding(msgspec.Struct, frozen=True):
+    """A warning. `# check=` can skip it if it has a rule. Those of the parser have no line."""
+
+    rule: str
+    line: int
+    text: str
+
+    @override
+    def __str__(self) -> str:
+        return f"{self.rule}: {self.text} (line {self.line})" if self.line else self.text
 
 
 class Line(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,7 +68,7 @@ class SplitDockerfile(msgspec.Struct, frozen=True, kw_only=True):
 
     lines: tuple[Line, ...]
     escape: str = "\\"
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[Finding, ...] = ()
 
 
 def read_lines(
@@ -100,7 +110,7 @@ class _LineReader:
     def __init__(self, text: str, *, has_heredocs: bool) -> None:
         self.escape = "\\"
         self.directives: dict[str, str] = {}
-        self.warnings: list[str] = []
+        self.warnings: list[Finding] = []
         self.has_invalid_text = False
         self._rows = self._numbered(text)
         self._last_number = 0
@@ -160,7 +170,8 @@ class _LineReader:
             more, continued = self._without_continuation(more)
             text += more
         if has_empty_line:
-            self.warnings.append(f"{EMPTY_CONTINUATION} found in: {text}")
+            sentence = f"Empty continuation line found in: {text}"
+            self.warnings.append(Finding("NoEmptyContinuation", 0, sentence))
         return text
 
     def _without_continuation(self, text: str) -> tuple[str, bool]:
@@ -173,7 +184,7 @@ class _LineReader:
     def _check_row(self, row: str) -> str:
         if "\ufffd" in row and not self.has_invalid_text:
             self.has_invalid_text = True
-            self.warnings.append(f"This is not UTF-8 text: {row.strip()}")
+            self.warnings.append(Finding("", 0, f"This is not UTF-8 text: {row.strip()}"))
         if len(row) > _MAX_LINE_LENGTH:
             raise InvalidArgument(
                 f"dockerfile line greater than max allowed size of {_MAX_LINE_LENGTH}"

@@ -6,7 +6,7 @@ import msgspec
 
 from shoal.model.dockerfile import lines
 from shoal.model.dockerfile.instructions import Instruction, label_instruction, parse
-from shoal.model.dockerfile.lines import Line
+from shoal.model.dockerfile.lines import Finding, Line
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer
 
@@ -53,7 +53,7 @@ class Dockerfile(msgspec.Struct, frozen=True, kw_only=True):
     global_args: tuple[Instruction, ...]
     stages: tuple[Stage, ...]
     escape: str = "\\"
-    warnings: tuple[str, ...] = ()
+    warnings: tuple[Finding, ...] = ()
 
     @property
     def step_count(self) -> int:

@@ -7,7 +7,7 @@ from shoal.model.errors import ClusterError
 
 
 def warnings(text: str, **build_args: str) -> list[str]:
-    return list(parse_buildkit_dockerfile(text, "Dockerfile", build_args).warnings)
+    return list(map(str, parse_buildkit_dockerfile(text, "Dockerfile", build_args).warnings))
 
 
 @pytest.mark.parametrize(

@@ -22,12 +22,12 @@ def test_comments_are_dropped_and_continued_lines_joined() -> None:
 def test_empty_continuation_line_causes_warning() -> None:
     found = lines.read_lines("RUN a \\\n\n b")
     assert found.lines[0].rest == "a  b"
-    assert found.warnings == ("Empty continuation line found in: RUN a  b",)
+    assert tuple(map(str, found.warnings)) == ("Empty continuation line found in: RUN a  b",)
 
 
 def test_non_utf_8_text_causes_one_warning() -> None:
     found = lines.read_lines("RUN a\ufffd\nRUN b\ufffd")
-    assert found.warnings == ("This is not UTF-8 text: RUN a\ufffd",)
+    assert tuple(map(str, found.warnings)) == ("This is not UTF-8 text: RUN a\ufffd",)
 
 
 def test_directives_count_only_at_top_of_file() -> None:
