@@ -6,26 +6,22 @@ A record lasts as long as its service: a rollback can bring the deployer's spec 
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.access.records import DeployerSidecar
-from shoal.model.changes import Change, Create, Delete
+from shoal.model.changes import Change, Delete
 from shoal.model.errors import PermissionDenied
 from shoal.model.objects import Service
 from shoal.model.sidecars import is_sidecar
 
 
-def recording(
-    view: View, changes: Iterable[Change], now: datetime, *, by_deployer: bool
-) -> Iterator[Change]:
-    """Yield the record changes that accompany these service changes."""
+def recording(view: View, changes: Iterable[Change], now: datetime) -> Iterator[Change]:
+    """Yield the records of the sidecars that a deployer writes with these changes."""
     for change in changes:
-        if not isinstance(service := change.object, Service):
+        if isinstance(change, Delete) or not isinstance(service := change.object, Service):
             continue
-        record = view.keyed(DeployerSidecar, service.id)
-        if isinstance(change, Delete):
-            yield from [Delete(record)] if record is not None else ()
-        elif by_deployer and record is None and is_sidecar(service.spec):
-            yield Create(DeployerSidecar(id=DeployerSidecar.id_for(service.id), created_at=now))
+        if is_sidecar(service.spec):
+            yield from edit(view, DeployerSidecar, service.id, now)
 
 
 def refusal(sidecar: str, privilege: str) -> PermissionDenied:

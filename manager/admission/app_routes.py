@@ -6,8 +6,6 @@ user writes are recorded, and the routing table resolves them only inside the ap
 
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from manager.access.ownership import owner_of
 from manager.ingress.domain_ownership import routed_services
 from manager.ingress.route_conflicts import (
@@ -16,10 +14,11 @@ from manager.ingress.route_conflicts import (
     defined_names,
     route_conflicts,
 )
+from manager.store.keyed_changes import edit
 from manager.view import View
 from shoal.model.access.records import PrivateRouteNames
 from shoal.model.apps.names import service_name
-from shoal.model.changes import Change, Create, Delete, Update
+from shoal.model.changes import Change
 from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
 from shoal.model.objects import Service
 
@@ -66,16 +65,8 @@ def recording(view: View, before: Service | None, service: Service) -> Iterator[
     if before is not None and routes_of(before.spec) == routes_of(service.spec):
         return
     names = tuple(sorted(_names(service) - _shared_names(view, before)))
-    stored = view.keyed(PrivateRouteNames, service.id)
-    if stored is None and names:
-        yield Create(PrivateRouteNames(id=PrivateRouteNames.id_for(service.id), names=names))
-    elif stored is not None and stored.names != names:
-        yield Update(replace(stored, names=names))
-
-
-def forgetting(view: View, service: Service) -> Iterator[Change]:
-    if (stored := view.keyed(PrivateRouteNames, service.id)) is not None:
-        yield Delete(stored)
+    if names or view.keyed(PrivateRouteNames, service.id) is not None:
+        yield from edit(view, PrivateRouteNames, service.id, None, names=names)
 
 
 def _shared_names(view: View, service: Service | None) -> set[str]:

@@ -68,12 +68,10 @@ class AppLimits:
             before = found if isinstance(found, Labelled) else None
             if caller_apps():
                 self._check_owner(before, stored)
-            if not isinstance(stored, Service):
+            if not isinstance(stored, Service) or isinstance(change, Delete):
                 continue
             old = before if isinstance(before, Service) else None
-            if isinstance(change, Delete):
-                records += app_routes.forgetting(self._view, stored)
-            elif caller_apps():
+            if caller_apps():
                 await self._check_service(old, stored)
                 records += app_routes.recording(self._view, old, stored)
             elif old is None or old.spec != stored.spec:

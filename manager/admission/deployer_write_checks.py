@@ -100,10 +100,9 @@ class StoreLimits:
         checked = with_origins(self._view, changes)
         records = await AppLimits(self._access, self._hosts, checked).admit()
         await (self._admit_deployer if by_deployer else self._admit_admin)(checked)
-        now = self._clock.now()
-        return records + list(
-            deployer_sidecars.recording(self._view, changes, now, by_deployer=by_deployer)
-        )
+        if by_deployer:
+            records += deployer_sidecars.recording(self._view, changes, self._clock.now())
+        return records
 
     async def shared_privileges(self, service_name: str) -> list[str]:
         """Return the privileges that a service gains through shared namespaces."""
