@@ -21,7 +21,7 @@ from shoal.model.stored_causes import EXITS, Why, parse_cause
 SPARE_TRIES = 3
 """How many tasks of a slot may fail to start in a row before a failure counts."""
 AVOIDED_FOR = timedelta(minutes=5)
-_OF_THE_PROGRAM = (*EXITS, Why.STOPPED_UNHEALTHY, Why.POST_START_FAILED)
+_OF_THE_PROGRAM = (*EXITS, Why.STOPPED_UNHEALTHY, Why.STOPPED_DAMAGED, Why.POST_START_FAILED)
 
 
 def start_error(task: Task) -> str:

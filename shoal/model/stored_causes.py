@@ -28,11 +28,12 @@ class Why(Enum):
     OUT_OF_MEMORY = "out of memory"
     # A task's error, from its agent.
     EXITED_BECAUSE = "task: non-zero exit ({subject}): {inner}"
-    EXITED = "task: non-zero exit ({subject})"
+    EXITED = "task: non-zero exit ({subject}){detail}"  # an agent may add the image's damage
     INTERRUPTED = "task: {inner}"
     UNHEALTHY = "unhealthy container"  # it keeps running, as the member of a cluster does
     CHECK_FAILED = "its last health check has failed"  # such a task's check has retries left
     STOPPED_UNHEALTHY = "dockerexec: unhealthy container"
+    STOPPED_DAMAGED = "dockerexec: unhealthy container; {detail}"
     POST_START_FAILED = "post_start hook {detail}"
     PRE_STOP_FAILED = "pre_stop hook {detail}"
     NO_IMAGE_BECAUSE = "No such image: {subject}: {detail}"
@@ -50,7 +51,7 @@ class Why(Enum):
     OTHER_ADDRESS = "waiting for port {subject}: the ingress cannot reach the program, {detail}"
     WAITS_FOR_SHARE = "waits for share {subject}, which {detail}"
     # A task's message, from its agent.
-    STARTING = "starting{detail}"
+    STARTING = "starting"
     WILL_RETRY = "will be tried again: {detail}"
     # Why the scheduler refuses one node.
     REBOOTING = "node is shutting down or rebooting"

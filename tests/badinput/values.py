@@ -27,7 +27,7 @@ BAD_FILTERS = (
 
 def refusal_fault(status: int, answer: Any) -> str:
     """Describe the defect of an error response; empty if it is a readable message."""
-    if not isinstance(answer, dict) or set(answer) - {"refusals"} != {"message"}:
+    if not isinstance(answer, dict) or set(answer) - {"refusals", "Code"} != {"message"}:
         return f"{status} without a message: {answer!r:.200}"
     sentences = (answer["message"], *answer.get("refusals", ()))
     return next(filter(None, (_sentence_fault(status, sentence) for sentence in sentences)), "")

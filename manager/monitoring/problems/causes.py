@@ -80,8 +80,8 @@ def cause_of(task: Task, output: TaskOutput, failures: int) -> Cause | None:
     if _is_disk_full(task, output):
         reason = sentences(f"A task could not write: {trouble_of(task)}")
         return Cause(ProblemKind.DISK_FILLING, "a disk is full", reason)
-    if port := stored.find(Why.PORT_IN_USE, Why.PORT_ALLOCATED):
-        number = port.subject.rpartition(":")[2]
+    port = stored.find(Why.PORT_IN_USE, Why.PORT_ALLOCATED)
+    if port and (number := port.subject.rpartition(":")[2]).isdecimal():  # it may be masked
         said = port if port.kind is Why.PORT_ALLOCATED else error
         reason = sentences(f"A task cannot get its port: {said}")
         return Cause(ProblemKind.PORT_TAKEN, f"port {number} is taken", reason, number)

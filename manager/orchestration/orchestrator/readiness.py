@@ -144,7 +144,6 @@ def trouble_of(task: Task) -> str:
     if cause.kind is Why.UNKNOWN_RUN_OPTION:
         return f"Shoal on its node is too old for shoal.run.{cause.subject}: upgrade it"
     if cause.kind in (Why.EXITED, Why.EXITED_BECAUSE):
-        return f"exited with status {cause.subject}" + (
-            f": {cause.inner}" if cause.inner else ""
-        )
+        more = f": {cause.inner}" if cause.inner else cause.detail
+        return f"exited with status {cause.subject}{more}"
     return task.status.err or f"its task is still {task.status.state.api_name}"

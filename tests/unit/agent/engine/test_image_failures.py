@@ -4,11 +4,16 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from agent.engine.image_failures import ImageFailures
 from agent.images.suspects import TRUSTED_SECONDS, Suspect, Suspects
 from agent.runtime.task_controller import OwnerEnded, RuntimeFailure
+from manager.orchestration.orchestrator.readiness import trouble_of
+from manager.start_failures import start_error
+from shoal.model.states import TaskState
 from shoal.model.stored_causes import Why
+from tests.builders import make_task
 from tests.unit.agent.engine.test_task_containers import make_container, make_record
 
 EXITED = RuntimeFailure("task: non-zero exit (1)", exit_code=1)
@@ -29,6 +34,19 @@ async def test_failure_names_the_lost_file_of_its_image(tmp_path):
     error, _ = failed(tmp_path, EXITED, [Path("/blob")])
     assert str(error) == f"{EXITED}; its image is damaged on this node, which has lost /blob"
     assert error.exit_code == 1
+
+
+async def test_exit_with_a_damaged_image_is_still_an_exit(tmp_path):
+    error, _ = failed(tmp_path, EXITED, [Path("/blob")])
+    assert trouble_of(make_task(state=TaskState.FAILED, err=str(error))) == (
+        "exited with status 1; its image is damaged on this node, which has lost /blob"
+    )
+
+
+async def test_unhealthy_task_with_a_damaged_image_has_still_been_started(tmp_path):
+    error, _ = failed(tmp_path, RuntimeFailure(Why.STOPPED_UNHEALTHY().text), [Path("/blob")])
+    task = make_task(state=TaskState.FAILED, err=str(error))
+    assert start_error(replace(task, status=replace(task.status, message="starting"))) == ""
 
 
 @pytest.mark.parametrize(

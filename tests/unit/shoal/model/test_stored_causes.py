@@ -74,6 +74,10 @@ RELEASED = {
     "task: volume db: it moves; ended so that the volume could be unmounted": Why.INTERRUPTED(
         inner=Why.ENDED_FOR_VOLUME("db", "it moves")
     ),
+    "task: non-zero exit (1); its image is damaged": Why.EXITED("1", "; its image is damaged"),
+    "dockerexec: unhealthy container; its image is damaged": Why.STOPPED_DAMAGED(
+        detail="its image is damaged"
+    ),
     "unhealthy container": Why.UNHEALTHY(),
     "its last health check has failed": Why.CHECK_FAILED(),
     "post_start hook 1 (sh) exited with 1": Why.POST_START_FAILED(
@@ -247,6 +251,10 @@ def test_values_made_of_other_causes_do_not_change_the_kinds(kind: Why) -> None:
     for _ in range(150):
         cause = example(kind, value)
         assert kinds_in(parse_cause(cause.text)) == kinds_in(cause), cause
+
+
+def test_name_that_begins_like_a_state_is_still_a_name() -> None:
+    assert parse_cause("starting-page was not promoted") == Why.NOT_PROMOTED("starting-page")
 
 
 def test_only_an_exit_can_have_ended_with_its_host() -> None:

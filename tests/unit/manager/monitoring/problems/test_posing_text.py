@@ -56,3 +56,13 @@ def test_lack_of_memory_for_a_sidecar_is_lack_of_room() -> None:
     )
     assert lacks_room(task)
     assert cause_of(task, TaskOutput(), 1).kind is ProblemKind.NO_ROOM
+
+
+def test_masked_address_is_not_taken_for_a_port_number() -> None:
+    """The manager masks a stored value such as `LISTEN=0.0.0.0:8080` in a task's error."""
+    error = (
+        "failed to set up container networking: driver failed programming external connectivity"
+        " on endpoint 0123456789ab: Bind for ${LISTEN} failed: port is already allocated"
+    )
+    task = make_task(state=TaskState.FAILED, err=error)
+    assert cause_of(task, TaskOutput(), 1).kind is ProblemKind.CANNOT_START
