@@ -216,4 +216,4 @@ def _expand_volume(
 
 def is_per_task(template: str) -> bool:
     """Whether a template gives another text for each task, even in the same slot."""
-    return ".Task.ID" in template or ".Task.Name" in template
+    return "{{" in template and (".Task.ID" in template or ".Task.Name" in template)

@@ -262,6 +262,7 @@ def test_service_with_local_volume_always_updates_stop_first(mode: ServiceMode |
         ("v", "rexray", "", False),
         ("", "", "", False),
         ("v-{{ .Task.ID }}", "", "", False),
+        ("Jobs.Task.Names", "", "", True),
     ],
 )
 def test_volume_is_local_depending_on_driver_type_and_name(
