@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import aclosing
 
 from shoal.cli.backup import files
-from shoal.cli.backup.places import backups_among
+from shoal.cli.backup.places import backups_among, newest_of
 from shoal.cli.confirmation import has_terminal
 from shoal.cli.secret_input import read_secret
 from shoal.common.backup.encryption import opens_file
@@ -108,7 +108,7 @@ class _Backups:
         except FailedPrecondition:  # a key for one file may not be allowed to list
             return self.name
         own = [b for b in backups_among("", names) if b.cluster == self._cluster]
-        return max(own).location if own else self.name
+        return newest_of(own).location if own else self.name
 
     async def repositories(self) -> list[str]:
         """Return the cluster's repository of apps; without one, the first few of volumes."""

@@ -4,9 +4,10 @@ import argparse
 import asyncio
 import os
 import posixpath
+import sys
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import aclosing, suppress
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from shoal.cli.backup.files import access_to
@@ -19,6 +20,8 @@ from shoal.common.clock import SystemClock
 from shoal.model.backup import Credentials, Destination
 from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 from shoal.model.formats.wording import ago, counted, utc_text
+
+_CLOCK_SKEW = timedelta(hours=1)
 
 
 class ClusterBackup(NamedTuple):
@@ -53,6 +56,15 @@ def backups_among(place: str, names: Iterable[str]) -> Iterator[ClusterBackup]:
             yield ClusterBackup(parsed[1], parsed[0], posixpath.join(place, name))
 
 
+def newest_of(backups: Sequence[ClusterBackup]) -> ClusterBackup:
+    """Skip those from the future: a schedule keeps the files of a clock that was ahead.
+
+    If all are, it is this machine's clock that is wrong.
+    """
+    limit = SystemClock().now() + _CLOCK_SKEW
+    return max([backup for backup in backups if backup.taken_at <= limit] or backups)
+
+
 def choose_backup(
     place: str, backups: Sequence[ClusterBackup], at: datetime | None, cluster: str
 ) -> ClusterBackup:
@@ -75,7 +87,13 @@ def choose_backup(
     if not (earlier := [backup for backup in own if at is None or backup.taken_at <= at]):
         first = utc_text(min(own).taken_at)
         raise NotFound(f"{place} has no backup that old; the cluster's first is of {first}")
-    return max(earlier)
+    if (chosen := newest_of(earlier)) != (last := max(earlier)):
+        print(
+            f"warning: skipped {last.location}, whose time is in the future. If this machine's"
+            " clock is wrong, correct it, or name that file.",
+            file=sys.stderr,
+        )
+    return chosen
 
 
 def _listing(backups: Sequence[ClusterBackup]) -> str:

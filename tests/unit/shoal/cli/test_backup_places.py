@@ -62,3 +62,14 @@ def test_file_or_pipe_stays_as_it_is_and_takes_no_time(place, capsys) -> None:
         with pytest.raises(InvalidArgument, match="leave them out"):
             chosen(file, "--at", "2h")
     assert not capsys.readouterr().out
+
+
+def test_file_from_the_future_is_not_the_newest_unless_all_are(place, capsys) -> None:
+    future = place / NEW.replace("2020", "2999")
+    future.touch()
+    assert chosen(place) == str(place / NEW)
+    assert f"skipped {future}" in capsys.readouterr().err
+    for name in (OLD, NEW):  # as on a new host whose clock is not set yet
+        (place / name).unlink()
+    assert chosen(place) == str(future)
+    assert not capsys.readouterr().err

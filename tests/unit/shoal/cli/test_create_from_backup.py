@@ -117,6 +117,17 @@ def changed(place):
 
 
 @pytest.mark.release
+def test_file_from_the_future_does_not_tell_the_current_passphrase(
+    changed, monkeypatch, capsys
+):
+    (changed / NAME).rename(changed / NAME.replace("2020", "2999"))
+    monkeypatch.setenv(files.PASSPHRASE, "current")
+    backup = read("--from", changed / NEWER)
+    assert backup.origin.source.credentials.passphrase == "current"
+    assert not capsys.readouterr().err
+
+
+@pytest.mark.release
 @pytest.mark.parametrize(("given", "old"), [("current", "secret"), ("secret", "current")])
 def test_earlier_time_is_read_with_both_passphrases(changed, monkeypatch, given, old):
     monkeypatch.setenv(files.PASSPHRASE, given)
