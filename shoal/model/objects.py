@@ -56,8 +56,8 @@ class Cluster(Object, frozen=True, kw_only=True, gc=False):
     `sealed` has the CA keys, join tokens and unlock key, encrypted with the cluster's data key
     (`manager.store.encryption`). `incarnation` grows when the cluster is restored or recreated
     with `--force-new-cluster`, last at `forced_at`. `trust` identifies the certificates that
-    all nodes should have (`shoal.common.pki.certificates.trust_word`). While the CA is changed
-    to `next_root`, `rotation` is the step that was reached.
+    all nodes should have (`shoal.common.pki.certificates.trust_fingerprint`). While the CA is
+    changed to `next_root`, `rotation` is the step that was reached.
     """
 
     id: ClusterID
