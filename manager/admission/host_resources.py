@@ -16,7 +16,7 @@ from shoal.common.host.config import HostConfig
 from shoal.common.host.ports import AGENT_PORT, MANAGER_PORTS, VXLAN_PORT
 from shoal.model.access.privileges import is_host_volume, of_joined_network
 from shoal.model.apps.versions import app_of
-from shoal.model.errors import ClusterError, Unavailable
+from shoal.model.errors import ClusterError, ErrorCode, Unavailable
 from shoal.model.mesh import MeshMember
 from shoal.model.objects import Node
 from shoal.model.states import NodeState
@@ -150,7 +150,7 @@ class HostResources:
             raise Unavailable(
                 f"node {node.hostname} did not report which of its {objects} {concern},"
                 " which deployers may not use: try again"
-            ) from error
+            ).with_code(ErrorCode.NODE_SILENT) from error
 
 
 def _described(host_mounts: Iterable[str], wanted: Collection[str]) -> list[str]:

@@ -7,16 +7,18 @@ import re
 
 from shoal.model.errors import ErrorCode
 
+# `(?>...)` tries only the first match in a line, which keeps the search of a long text linear.
 _PATTERNS = {
     ErrorCode.UNKNOWN_ROUTE: r"\Apage not found\Z",
     ErrorCode.OUT_OF_SEQUENCE: r"update out of sequence",
     ErrorCode.NOT_A_MANAGER: r"not a swarm manager",
     ErrorCode.NEEDS_ADMIN: r"needs the role admin",
     ErrorCode.FOLLOW_WITH_RANGE: r"follow cannot be combined",
-    ErrorCode.NODE_SILENT: r"did not report .*try again$",
+    ErrorCode.NODE_SILENT: r"(?:\A|\n)(?>.*?did not report ).*try again$",
     ErrorCode.UNREACHABLE: (
         r"registry \S+ (cannot be reached|limits requests)|: no response within \d+ s"
-        r"|error fetching: .*(Failed to connect|Could not resolve host|Connection timed out)"
+        r"|(?:\A|\n)(?>.*?error fetching: )"
+        r".*(Failed to connect|Could not resolve host|Connection timed out)"
     ),
 }
 

@@ -160,3 +160,4 @@ async def test_deployer_volume_is_rejected_until_nodes_report_host_mounts(port: 
         "POST /services/create", await port.certificate("deployer"), spec
     )
     assert "which of its volumes are host mounts" in answer["message"]
+    assert answer["Code"] == "NodeSilent"  # a deploy from git tries again

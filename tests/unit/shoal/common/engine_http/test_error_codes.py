@@ -75,6 +75,13 @@ def test_error_of_an_earlier_release_gets_its_code(status, message, code) -> Non
     assert isinstance(error, errors.Conflict) == (code == "OutOfSequence")
 
 
+@pytest.mark.parametrize("words", ["did not report ", "error fetching: "])
+def test_long_error_that_repeats_the_start_of_a_pattern_is_read(words) -> None:
+    """A search that begins again at each repeat would block the daemon for minutes."""
+    body = json.dumps({"message": words * 50_000}).encode()
+    assert error_from_response(500, body).code == ""
+
+
 @pytest.mark.parametrize(("kind", "status"), STATUS.items())
 def test_response_adds_only_a_code_to_dockers_body(kind, status) -> None:
     response = response_to(kind("no"))
