@@ -78,10 +78,11 @@ class RebootProgress:
 
     async def _read(self, reconnect: Connect) -> RebootQueue | None:
         """After any failure, connect anew: the manager may be the node that reboots."""
-        last, self._client = self._client, None
+        client, self._client = self._client, None
         try:
             async with self._connection as connection:
-                client = last or await connection.enter_async_context(reconnect())
+                if client is None:
+                    client = await connection.enter_async_context(reconnect())
                 async with answer_within(client.url, _ANSWER_SECONDS):
                     status = await client.get(REBOOT_STATUS.path(), RebootStatus)
                 self._client, self._connection = client, connection.pop_all()
