@@ -36,7 +36,6 @@ from shoal.model.recreation import Origin, RecreationStatus
 
 _REPOSITORIES = ("volumes/", "apps/")
 _FLAGS = ("at", "cluster_id", "take_over", "host_dir", "s3_endpoint", "s3_region", "s3_ca")
-"""How a host before 0.4 that is in no cluster answers a route that it lacks."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -108,6 +107,7 @@ class Backup(Struct, frozen=True, kw_only=True):
         try:
             await client.send("POST", RECREATE.path(), body=body, query={"advertise": address})
         except (UnknownRoute, Unavailable) as error:
+            # A host before 0.4 that is in no cluster gives this answer for a route it lacks.
             if isinstance(error, Unavailable) and error.code != ErrorCode.NOT_A_MANAGER:
                 raise
             raise FailedPrecondition(

@@ -8,7 +8,6 @@ from shoal.model.ids import NodeID
 
 MAX_PATHS = 20
 """Maximum number of paths per request."""
-"""The `error` that a manager reports for a node too old to have this route."""
 
 
 class PathKind(StrEnum):
