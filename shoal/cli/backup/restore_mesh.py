@@ -113,13 +113,15 @@ async def _check_managers_are_lost(nodes: Sequence[Client]) -> None:
     """A working manager would take the new key off its nodes, and two clusters would result."""
     path, follower = shoal_routes.HOST_STATE.path(), Follower()
     for node in nodes:
-        while manager := (await follower.poll(node.get, path, _Session)).manager:
+        session = await follower.ask(node.get, path, _Session)
+        while manager := session.manager:
             if follower.waited > _NOTICE_SECONDS:
                 raise FailedPrecondition(
                     f"{node.url} still has a working manager at {manager}: stop the managers"
                     " first, or run `shoal restore --force` on one of them; changes since the"
                     " backup are lost"
                 )
+            session = await follower.poll(node.get, path, _Session)
 
 
 def _check_no_worker_is_left_out(backup: MeshTopology) -> None:

@@ -163,8 +163,10 @@ class Follower:
 
 async def write_rest(request: Callable[[], Awaitable[T]], state: str) -> T:
     """Send a later write of a command whose first one is stored."""
+    follower = Follower("shoal status")
+    follower.hint = f"Interrupted. {state}: run this command again."
     with reminding("Still waiting for the cluster to store the change"):
-        return await Follower("shoal status").write(request, state)
+        return await follower.write(request, state)
 
 
 async def wait_while(
@@ -172,6 +174,7 @@ async def wait_while(
 ) -> None:
     """Poll until `obstacle` returns nothing, for at most `seconds`."""
     follower = Follower("shoal node ls", timeout=seconds)
+    follower.hint = "Interrupted. The steps so far are kept: see `shoal node ls`."
     while True:
         try:
             reason = await follower.poll(obstacle)

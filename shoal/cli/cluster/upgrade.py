@@ -168,7 +168,9 @@ class _Upgrade:
         }
         if started:
             await wait_while(partial(_unhealthy, manager, started), _HEALTH_SECONDS, _REMEDY)
-        nodes = await Follower().ask(_read_nodes, manager)
+            nodes = await Follower().ask(_read_nodes, manager)
+        else:  # nothing has changed yet, and a worker or a locked manager would never answer
+            nodes = await _read_nodes(manager)
         targets = self._by_node_id(nodes, manager)
         chosen = [node for node in nodes if node.id in targets]
         outdated = {key for key, target in targets.items() if not await self._runs(target)}

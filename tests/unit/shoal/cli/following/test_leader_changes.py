@@ -15,9 +15,11 @@ import pytest
 from msgspec.structs import replace
 
 from shoal.cli import __main__ as cli
-from shoal.cli.backup import files, volume
+from shoal.cli.backup import files, restore_mesh, volume
 from shoal.cli.client import command
 from shoal.cli.client.api import Client
+from shoal.cli.cluster import upgrade
+from shoal.common.clock import monotonic
 from shoal.common.engine_http import unix_client
 from shoal.model.api import docker_routes as docker
 from shoal.model.api import shoal_routes as api
@@ -228,3 +230,38 @@ def test_result_of_another_restore_is_not_taken_for_the_own(name: str, shoal) ->
     own, done = row.script[api.APP_RESTORE_STATUS]
     script = {**row.script, api.APP_RESTORE_STATUS: (own, replace(done, id="other"))}
     assert "another one of shop has begun" in shoal(row._replace(script=script))[1]
+
+
+@pytest.mark.parametrize(
+    ("name", "route", "hint"),
+    [
+        ("node rm w1 --yes", docker.NODE_REMOVE, "may not be removed: run this command again."),
+        ("node promote w1", docker.NODE_INSPECT, "steps so far are kept: see `shoal node ls`."),
+    ],
+)
+def test_interrupted_command_does_not_promise_its_later_steps(name, route, hint, shoal) -> None:
+    row = row_of(name)
+    at = max(n for n, seen in enumerate(shoal(row)[2].carried_out) if seen.route == route)
+    assert shoal(row, at, Fault.CTRL_C)[1].splitlines()[-1].endswith(hint)
+
+
+def test_upgrade_that_has_changed_nothing_does_not_wait_for_a_manager(shoal) -> None:
+    """A worker and a locked manager refuse with the same status as one without a leader."""
+
+    async def steps(client: Client) -> None:
+        work = upgrade._Upgrade(SimpleNamespace(version="1", digest=""), None, Path(), None)
+        await work.run(client)
+
+    row = row_of("cluster upgrade")._replace(steps=steps)
+    status, output, manager = shoal(row, 0, Fault.NO_LEADER, 30)
+    assert (status, manager.carried_out) == (1, [])
+    assert "not have a leader" in output
+
+
+def test_restore_does_not_pause_between_nodes_without_a_manager(shoal) -> None:
+    async def steps(client: Client) -> None:
+        began = monotonic()
+        await restore_mesh._check_managers_are_lost([client] * 50)
+        assert monotonic() - began < 1  # virtual time
+
+    assert shoal(row_of("restore")._replace(script={api.HOST_STATE: {}}, steps=steps))[0] == 0
