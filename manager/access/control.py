@@ -53,10 +53,15 @@ class ListenerState:
         self.host = ""
         self.port: int | None = None
         self.error = ""
+        self.refused_port: int | None = None
         self._reported = asyncio.Event()
 
-    def report(self, host: str, port: int | None, error: str = "") -> None:
-        self.host, self.port, self.error = host, port, error
+    def report(self, host: str, port: int | None) -> None:
+        self.host, self.port, self.error, self.refused_port = host, port, "", None
+        self._reported.set()
+
+    def report_refusal(self, host: str, port: int, error: str) -> None:
+        self.host, self.port, self.error, self.refused_port = host, None, error, port
         self._reported.set()
 
     async def wait_for(self, port: int) -> None:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from manager.access.ownership import owner_of
 from manager.ingress.domain_ownership import routed_services
 from manager.ingress.route_conflicts import (
+    Effect,
     auth_hosts,
     borrowed_names,
     defined_names,
@@ -21,6 +22,10 @@ from shoal.model.apps.names import service_name
 from shoal.model.changes import Change
 from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
 from shoal.model.objects import Service
+
+_CHECKED_BY_LABELS = (Effect.ANY_DOMAIN, Effect.EXPOSURE)
+"""New routes without a domain and new borrowed names are refused themselves. Any other effect
+on another app is refused as a conflict."""
 
 
 def crossings(
@@ -52,12 +57,13 @@ def _links(view: View, after: View, before: Service | None, service: Service) ->
         owners = {owner_of(other) for other, routes in routed if name in defined_names(routes)}
         if owners and app not in owners:
             yield f"the middleware or backend {name}, which the app does not define"
-    for other, effect in route_conflicts(view, before, service):
-        if owner_of(other) != app and effect.startswith("requests for the domain"):
-            if not set(new.hosts) <= set(old.hosts):
-                yield "a domain that is in use outside the app"
-        elif owner_of(other) != app and effect.startswith(("a change", "the name")):
-            yield f"{effect} a service outside the app"
+    for conflict in route_conflicts(view, before, service):
+        if owner_of(conflict.service) == app or conflict.effect in _CHECKED_BY_LABELS:
+            continue
+        if conflict.effect is not Effect.DOMAIN:
+            yield f"{conflict.phrase} a service outside the app"
+        elif not set(new.hosts) <= set(old.hosts):
+            yield "a domain that is in use outside the app"
 
 
 def recording(view: View, before: Service | None, service: Service) -> Iterator[Change]:

@@ -89,7 +89,7 @@ class StoreLimits:
             with acting_as(current_caller().limited_to(review)):
                 return await self._admit(changes)
         except PermissionDenied as error:
-            reason = str(error).partition(privileges.THAT_NEEDS)[0]
+            reason = error.reason if isinstance(error, privileges.NeedsRights) else str(error)
             raise PermissionDenied(
                 f"{reason}. A review app is kept apart from the hosts and from other apps,"
                 " whoever deploys it"
@@ -194,11 +194,10 @@ class StoreLimits:
             if not is_checked:
                 await self._check_new_secrets(before, service)
             await self._check_seeds(before, service)
-        for other, effect in list(
-            route_conflicts(self._view, before, service if stays else None)
-        ):
-            subject = f"service {name} asks for {effect} service {other.spec.name}, which has"
-            refuse(subject, await self.privileges(other.spec))
+        for conflict in list(route_conflicts(self._view, before, service if stays else None)):
+            other = conflict.service.spec
+            subject = f"service {name} asks for {conflict.phrase} service {other.name}"
+            refuse(f"{subject}, which has", await self.privileges(other))
 
     async def _check_seeds(self, before: Service | None, after: Service) -> None:
         """Reject copying project files into a volume that a privileged service mounts."""

@@ -53,10 +53,10 @@ async def _listen(backend: Backend, config: HostConfig, port: int) -> None:
             listening = await asyncio.start_server(server.accept, host, port, backlog=1024)
         except OSError as error:
             reason = access.listener.error
-            if f" {port}/" not in reason:  # looking for the port's owner is slow
+            if access.listener.refused_port != port:  # looking for the port's owner is slow
                 reason = await asyncio.to_thread(_describe, error, port)
                 _log.warning("dashboard cannot listen", reason=reason)
-            access.listener.report(host, None, reason)
+            access.listener.report_refusal(host, port, reason)
             await asyncio.sleep(_RETRY_SECONDS)
             return
         with contextlib.closing(listening):

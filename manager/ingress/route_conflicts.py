@@ -5,6 +5,8 @@ Any client can set the app label, so it cannot protect a privileged service's ro
 """
 
 from collections.abc import Iterator, Sequence
+from enum import Enum
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from manager.ingress.domain_ownership import Routed, routed_services
@@ -17,8 +19,27 @@ from shoal.model.ingress.routes import NO_ROUTES, Routes, routes_of
 from shoal.model.ingress.rules import Rule
 from shoal.model.objects import Service
 
-Conflict = tuple[Service, str]
-"""The affected service, and the effect as a phrase that precedes the service's name."""
+
+class Effect(Enum):
+    """What a change would take from a service. The value precedes its name in a refusal."""
+
+    DOMAIN = "requests for the domain {domain} of"
+    ANY_DOMAIN = "requests for any domain, like a route of"
+    AUTH_NAME = "the name of the forwardauth service of"
+    DEFINITION = "a change to a middleware or backend of"
+    EXPOSURE = "a route to"
+
+
+class Conflict(NamedTuple):
+    """An effect on another service; `domain` is set for `Effect.DOMAIN`."""
+
+    service: Service
+    effect: Effect
+    domain: str = ""
+
+    @property
+    def phrase(self) -> str:
+        return self.effect.value.format(domain=self.domain)
 
 
 def route_conflicts(
@@ -48,7 +69,7 @@ def route_conflicts(
             had = _exposed_services(view, routed, (before, old)) if before else []
             for service in _exposed_services(view, changed, (after, new)):
                 if service.id != after.id and service not in had:
-                    yield service, "a route to"
+                    yield Conflict(service, Effect.EXPOSURE)
 
 
 def _app(service: Service) -> str:
@@ -63,9 +84,9 @@ def _overlaps(rule: Rule, app: str, others: Sequence[Routed]) -> Iterator[Confli
             covered = (own for own in rule.hosts if host in (own, wildcard_of(own)))
             is_matched = same_app and (_has_any_host(rule) or wildcard_of(host) in rule.hosts)
             if any(covered) or is_matched:
-                yield service, f"requests for the domain {host} of"
+                yield Conflict(service, Effect.DOMAIN, host)
         if _has_any_host(rule) and any(_has_any_host(other.rule) for other in routes.routers):
-            yield service, "requests for any domain, like a route of"
+            yield Conflict(service, Effect.ANY_DOMAIN)
 
 
 def _has_any_host(rule: Rule) -> bool:
@@ -77,7 +98,7 @@ def _shadowed_auth_services(new: Service, others: Sequence[Routed]) -> Iterator[
     for service, routes in others:
         for host in auth_hosts(routes):
             if new.spec.name in (host, service_name(_app(service), host)):
-                yield service, "the name of the forwardauth service of"
+                yield Conflict(service, Effect.AUTH_NAME)
 
 
 def auth_hosts(routes: Routes) -> set[str]:
@@ -124,7 +145,7 @@ def _changed_middlewares(
     unchanged = {id(service) for service, _ in after}
     for entry in before:
         if id(entry[0]) in unchanged and _resolved(old, entry) != _resolved(new, entry):
-            yield entry[0], "a change to a middleware or backend of"
+            yield Conflict(entry[0], Effect.DEFINITION)
 
 
 def _resolved(definitions: Definitions, entry: Routed) -> list[object]:

@@ -21,8 +21,6 @@ from shoal.model.spec.network import ENCRYPTED, HOST, HOST_NETWORK, MTU, Network
 from shoal.model.spec.service import ServiceSpec
 from shoal.model.spec.task import ContainerSpec, LogDriver, Privileges, SELinuxContext
 
-THAT_NEEDS = ": that needs "
-"""Separates a refusal from the rights that would avoid it."""
 _HARMLESS = """
     container_id_file port_bindings publish_all_ports restart_policy auto_remove volume_driver
     console_size cap_drop dns dns_options dns_search extra_hosts group_add links readonly_rootfs
@@ -47,19 +45,25 @@ _SERVER = re.compile(r"((udp|tcp|tls|tcp\+tls)://[^/]*/?|[\w.\[\]:-]*:\d+|[\w.-]
 _LOG_FILE_OPTIONS = ("syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key")
 
 
+class NeedsRights(PermissionDenied):
+    """A refusal for a `reason`, which a user with other `rights` would not get."""
+
+    def __init__(self, reason: str, rights: str) -> None:
+        super().__init__(f"{reason}: that needs {rights}")
+        self.reason = reason
+
+
 def refuse(subject: str, privileges: Iterable[str]) -> None:
     """Raise `PermissionDenied` if there are privileges; `subject` is like `service web has`."""
     if found := ", ".join(dict.fromkeys(privileges)):
-        refusal = PermissionDenied(f"{subject} {found}{THAT_NEEDS}the role admin, not deployer")
+        refusal = NeedsRights(f"{subject} {found}", "the role admin, not deployer")
         raise refusal.with_code(ErrorCode.NEEDS_ADMIN)
 
 
 def refuse_outside(subject: str, crossings: Iterable[str]) -> None:
     """Raise `PermissionDenied` if a user who is limited to apps would reach outside them."""
     if found := ", ".join(dict.fromkeys(crossings)):
-        raise PermissionDenied(
-            f"{subject} {found}{THAT_NEEDS}a user who is not limited to apps"
-        )
+        raise NeedsRights(f"{subject} {found}", "a user who is not limited to apps")
 
 
 def of_host_config(host: HostConfig) -> Iterator[str]:
