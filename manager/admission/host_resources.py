@@ -147,14 +147,10 @@ class HostResources:
                 _, body = await get(self._agents, node.id, f"/{objects}", limit=_MAX_BYTES)
             return msgspec.json.decode(body, type=kind)
         except (ClusterError, TimeoutError, msgspec.DecodeError) as error:
-            raise (
-                Unavailable(
-                    f"node {node.hostname} did not report which of its {objects} {concern},"
-                    " which deployers may not use: try again"
-                )
-                .with_code(ErrorCode.NODE_SILENT)
-                .with_code(ErrorCode.NODE_SILENT)
-            ) from error
+            raise Unavailable(
+                f"node {node.hostname} did not report which of its {objects} {concern},"
+                " which deployers may not use: try again"
+            ).with_code(ErrorCode.NODE_SILENT) from error
 
 
 def _described(host_mounts: Iterable[str], wanted: Collection[str]) -> list[str]:
