@@ -12,6 +12,7 @@ from aiohttp import web
 from agent.plugins.host import HostPlugins
 from agent.plugins.remote_mounts import RemoteMounts
 from agent.plugins.shares import BoundPath, ShareNotMounted
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.dedicated_thread import run_in_dedicated_thread
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -41,9 +42,7 @@ async def path_states(plugins: HostPlugins, paths: Sequence[str]) -> dict[str, P
     if len(paths) > MAX_PATHS or any(path[:1] != "/" or "\0" in path for path in paths):
         raise InvalidArgument(f"path: give at most {MAX_PATHS} absolute paths", field="path")
     remote = await plugins.remote_mounts()
-    async with asyncio.TaskGroup() as group:
-        states = {path: group.create_task(_state(plugins, remote, path)) for path in paths}
-    return {path: state.result() for path, state in states.items()}
+    return await run_by_key((path, _state(plugins, remote, path)) for path in paths)
 
 
 async def _state(plugins: HostPlugins, remote: RemoteMounts, path: str) -> PathState:

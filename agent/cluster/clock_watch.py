@@ -11,6 +11,7 @@ from typing import Protocol
 
 import structlog
 
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock, monotonic
 from shoal.common.cluster.join_client import ask_time
 from shoal.common.cluster.join_wire import CLOCK_SECONDS, joining_address
@@ -114,12 +115,10 @@ class ClockWatch:
         self._on_change()
 
     async def _ask_all(self, report: ClockSkew | None) -> list[ClockSkew]:
-        async with asyncio.TaskGroup() as group:
-            asked = [
-                group.create_task(self._ask(manager, report), name="clock of a manager")
-                for manager in self._managers.manager_addresses()
-            ]
-        return [skew for task in asked if (skew := task.result()) is not None]
+        asked = await run_all(
+            self._ask(manager, report) for manager in self._managers.manager_addresses()
+        )
+        return [skew for skew in asked if skew is not None]
 
     async def _ask(self, manager: str, report: ClockSkew | None) -> ClockSkew | None:
         sent_at, challenge = monotonic(), self._challenges.pop(manager, "")

@@ -7,6 +7,7 @@ import msgspec
 from msgspec.structs import replace
 
 from agent.cluster.host_cluster import HostCluster
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_headers
 from shoal.common.engine_http.client import Client, Streams
 from shoal.common.engine_http.client_request import Request
@@ -53,13 +54,9 @@ class ManagerContacts:
         if agent is None or current is None:
             raise FailedPrecondition("this host is not part of a cluster")
         known = [manager for manager in agent.state().managers if manager.node_id]
-        async with asyncio.TaskGroup() as group:
-            tasks = [
-                group.create_task(self._contact(manager, current.get(), own), name="manager")
-                for manager in known
-            ]
+        found = await run_all(self._contact(manager, current.get(), own) for manager in known)
         in_mesh = await self._in_mesh()
-        contacts = [_with_mesh(task.result(), in_mesh) for task in tasks]
+        contacts = [_with_mesh(contact, in_mesh) for contact in found]
         contacts.sort(key=lambda contact: contact.name)
         return HostQuorum(
             managers=tuple(contacts), has_mesh=bool(self._membership.mesh.address)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 
 import structlog
 
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 
 _log = structlog.get_logger(__name__)
@@ -34,9 +35,8 @@ class ReachableHosts:
         tried = [
             address for address in addresses if address not in self._silent_until
         ] or addresses
-        async with asyncio.TaskGroup() as group:
-            answers = {address: group.create_task(self._answers(address)) for address in tried}
-        return tuple(address for address, answer in answers.items() if answer.result())
+        answers = await run_by_key((address, self._answers(address)) for address in tried)
+        return tuple(address for address, answer in answers.items() if answer)
 
     async def _answers(self, address: str) -> bool:
         host, _, port = address.rpartition(":")

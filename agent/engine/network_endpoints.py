@@ -37,6 +37,7 @@ from agent.network.desired_state import ANY_ADDRESS, BRIDGE, GWBRIDGE, Attachmen
 from agent.network.dns.network_views import NetworkView, local_view
 from agent.network.dns.zones import alias_zone
 from agent.network.host_network import HostNetwork
+from shoal.common.aio.concurrent import run_all
 from shoal.model.container import EndpointSettings
 from shoal.model.errors import ClusterError, InvalidArgument, NotFound, PermissionDenied
 from shoal.model.validate.local_network import HOST_BINDING, INTERFACE_PREFIX
@@ -243,10 +244,11 @@ class NetworkEndpoints:
 
         A stopped container resolves its network again at its next start.
         """
-        async with asyncio.TaskGroup() as group:
-            for container in tuple(self._networks.containers):
-                if any(network.in_cluster for network in container.record.joined):
-                    group.create_task(self._leave_cluster(container))
+        await run_all(
+            self._leave_cluster(container)
+            for container in tuple(self._networks.containers)
+            if any(network.in_cluster for network in container.record.joined)
+        )
 
     async def _leave_cluster(self, container: Container) -> None:
         for joined in container.record.joined:

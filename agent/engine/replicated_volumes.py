@@ -19,10 +19,11 @@ from agent.volumes import conversions
 from agent.volumes.local_driver import STAGING, Volumes
 from agent.volumes.replication_interface import ReplicatedStorage
 from shoal.common.aio.child_processes import child_process
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.clock import Clock
 from shoal.common.random_values import new_hex_id
-from shoal.model.errors import Unavailable, first_of
+from shoal.model.errors import Unavailable
 from shoal.model.stored_causes import Why
 
 P = ParamSpec("P")
@@ -95,13 +96,7 @@ class ReplicatedVolumes:
             if not job.expired():
                 job.reschedule(asyncio.get_running_loop().time())
         error = Why.ENDED_FOR_VOLUME(name, reason).text
-        try:
-            async with asyncio.TaskGroup() as group:
-                for container in self._users(name):
-                    ending = self._end(container, error, kill=kill)
-                    group.create_task(ending, name=f"end {container.id}")
-        except ExceptionGroup as failures:
-            raise first_of(failures) from None
+        await run_all(self._end(user, error, kill=kill) for user in self._users(name))
         while self._jobs.get(name):
             await self._changed.wait()
         self._volumes.set_mount(name, None)

@@ -7,9 +7,10 @@ from typing import Protocol
 
 from agent.engine.trusted_images import TrustPolicy, check_images
 from agent.images.image import Image, Progress
-from agent.images.progress import PullProgress, run_concurrently
+from agent.images.progress import PullProgress
 from agent.images.suspects import Suspect
 from agent.runtime.task_controller import FilesMissing, RuntimeFailure
+from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.project_binds import is_uploaded
 from shoal.model.container import ContainerCreate
 from shoal.model.errors import ClusterError, NotFound, PermissionDenied
@@ -54,7 +55,7 @@ class TaskImages:
             with suppress(NotFound, PermissionDenied):  # a pull may help
                 await check_images(self._images, request)
                 return
-        await run_concurrently(
+        await run_all(
             [
                 self._ensure(request.image, self._images.check, self._auth),
                 *(self._fetch_mounted(name, request.image) for name in mounted),

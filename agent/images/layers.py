@@ -25,10 +25,10 @@ from agent.images import zstd
 from agent.images.blobs import BlobStore, LostBlob
 from agent.images.layer_comparison import fix_tree, measure, tree_digest
 from agent.images.manifest import Descriptor
-from agent.images.progress import run_concurrently
 from agent.images.steps import run_blocking, run_steps
 from agent.images.unpacker import Unpacker, running_unpacker
 from agent.images.written_files import LayerFiles
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.uninterrupted import open_in_thread, uninterrupted
 from shoal.common.clock import SystemClock
 from shoal.common.engine_http.error_responses import disk_full_error
@@ -256,7 +256,7 @@ class LayerStore:
         await uninterrupted(asyncio.to_thread(target.mkdir, mode=0o755))
         with await open_in_thread(lambda: file.open("w+b")) as content:
             async with running_unpacker(self._limits) as unpacker:
-                await run_concurrently((unpack(), sync_meanwhile()))
+                await run_all((unpack(), sync_meanwhile()))
         return unpacked.result()
 
     def add_recipes(self, recipes: Mapping[str, str]) -> None:
@@ -311,7 +311,7 @@ class LayerStore:
 
         async with temporary_directory(self._tmp) as work:
             async with self._unpackers, running_unpacker(self._limits) as unpacker:
-                await run_concurrently(unpack(*pair) for pair in blobs.items())
+                await run_all(unpack(*pair) for pair in blobs.items())
             # Otherwise the removal of `work` could empty a layer while it is published.
             await uninterrupted(asyncio.to_thread(self._publish, unpacked))
 

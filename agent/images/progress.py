@@ -1,7 +1,7 @@
 """Reports the progress of pulls and pushes, and runs their parts concurrently."""
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine
 from typing import TypeVar
 
 from typing_extensions import override
@@ -80,16 +80,3 @@ async def wait_for_retry(
         on_progress(Progress(status=f"Retrying in {shown} {unit}", layer=layer))
         await asyncio.sleep(min(seconds, 1.0))
         seconds -= 1.0
-
-
-async def run_concurrently(coroutines: Iterable[Coroutine[None, None, None]]) -> None:
-    """Run the coroutines concurrently. The first failure cancels the others and is raised."""
-    first: Exception | None = None
-    try:
-        async with asyncio.TaskGroup() as group:
-            for coroutine in coroutines:
-                group.create_task(coroutine)
-    except ExceptionGroup as failed:
-        first = failed.exceptions[0]
-    if first is not None:
-        raise first

@@ -27,7 +27,7 @@ from agent.images.downloads import Downloads, OnProgress
 from agent.images.image import Image, Origin, Progress, RemoteDescriptor, platform_of
 from agent.images.manifest import Descriptor
 from agent.images.platforms import Platform, fits
-from agent.images.progress import EXTRACTING, run_concurrently, wait_reporter
+from agent.images.progress import EXTRACTING, wait_reporter
 from agent.images.registry import errors
 from agent.images.registry.endpoints import (
     NO_PEERS,
@@ -43,6 +43,7 @@ from agent.images.trust.attachments import is_attachment
 from agent.images.trust.image_trust import ImageTrust
 from agent.images.trust.pull_check import OpenRepository, PullCheck
 from agent.images.trust.signatures import Evidence
+from shoal.common.aio.concurrent import run_all
 from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound
 from shoal.model.formats.image_reference import Reference, parse_reference
@@ -304,7 +305,7 @@ class Pull:
                 )
             self._on_progress(Progress(status="Download complete", layer=layer.short))
 
-        await run_concurrently(download(layer) for layer in layers)
+        await run_all(download(layer) for layer in layers)
 
     async def _manifest_or_index(self) -> bytes:
         """Return the manifest or index that the name points to."""

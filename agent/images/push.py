@@ -21,11 +21,12 @@ from agent.images.downloads import OnProgress
 from agent.images.image import Image, Progress, platform_of
 from agent.images.manifest import Descriptor
 from agent.images.manifest_formats import with_one_format
-from agent.images.progress import run_concurrently, wait_for_retry, wait_reporter
+from agent.images.progress import wait_for_retry, wait_reporter
 from agent.images.registry import errors
 from agent.images.registry.errors import RegistryError
 from agent.images.registry.repository import Repository, open_repository
 from agent.images.store import ImageStore
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.uninterrupted import uninterrupted
 from shoal.common.outbound.credential_helpers import helper_for
 from shoal.model.errors import InvalidArgument, NotFound, Unavailable
@@ -221,7 +222,7 @@ class _Upload:
         pairs = {
             layer.digest: (layer, name) for layer, name in zip(layers, layer_names, strict=True)
         }
-        await run_concurrently(upload(*pair) for pair in pairs.values())
+        await run_all(upload(*pair) for pair in pairs.values())
         return tuple(uploaded[layer.digest] for layer in layers)
 
     async def _layer(self, layer: Descriptor, name: str) -> Descriptor:

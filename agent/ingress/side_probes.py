@@ -5,6 +5,7 @@ from collections.abc import Iterator
 
 import aiohttp
 
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.model.errors import Unavailable
 from shoal.model.ingress.probes import (
@@ -43,9 +44,7 @@ async def probe_sides(
                     break
                 await asyncio.sleep(_RETRY_SECONDS)
 
-    async with asyncio.TaskGroup() as group:
-        for _ in range(_AT_ONCE):
-            group.create_task(send(turns), name="canary probe")
+    await run_all(send(turns) for _ in range(_AT_ONCE))
     if not any(statuses.values()):
         raise Unavailable("the ingress has no route to the canary yet")
     return ProbeStatuses(new=tuple(statuses["new"]), old=tuple(statuses["old"]))

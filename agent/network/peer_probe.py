@@ -15,6 +15,7 @@ from agent.network.desired_state import GatewayNetwork, Peer
 from agent.network.link_plan import gateway_of
 from agent.network.nftables.host_table import PROBE_PORT
 from agent.network.path_quality import PathQuality
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.common.linux import ping
 from shoal.model.errors import Unavailable
@@ -92,9 +93,8 @@ def neighbours(network: GatewayNetwork) -> Sequence[Peer]:
 
 
 async def _answering(peers: Sequence[Peer], seconds: float) -> set[Peer]:
-    async with asyncio.TaskGroup() as group:
-        probes = {peer: group.create_task(_answers(peer, seconds)) for peer in peers}
-    return {peer for peer, probe in probes.items() if probe.result()}
+    probes = await run_by_key((peer, _answers(peer, seconds)) for peer in peers)
+    return {peer for peer, answers in probes.items() if answers}
 
 
 async def _answers(peer: Peer, seconds: float) -> bool:

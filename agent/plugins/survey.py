@@ -21,6 +21,7 @@ from agent.plugins.kinds import VOLUME_DRIVER
 from agent.plugins.registry import PluginRegistry
 from agent.plugins.volume_driver import RemoteVolume, VolumeDriver
 from shoal.common.aio.background import TaskOwner
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.random_values import new_hex_id
@@ -241,12 +242,9 @@ class VolumeSurvey(TaskOwner):
         self, plugins: Iterable[str], call: str, question: _Question
     ) -> dict[str, Reply]:
         """Query the plugins concurrently; return their replies, sorted by plugin name."""
-        async with asyncio.TaskGroup() as group:
-            asked = {
-                plugin: group.create_task(self._ask_briefly(plugin, call, question), name=call)
-                for plugin in sorted(plugins)
-            }
-        return {plugin: task.result() for plugin, task in asked.items()}
+        return await run_by_key(
+            (plugin, self._ask_briefly(plugin, call, question)) for plugin in sorted(plugins)
+        )
 
     async def _ask_briefly(self, plugin: str, call: str, question: _Question) -> Reply:
         history = self._histories[plugin]

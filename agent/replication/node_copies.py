@@ -13,6 +13,7 @@ from agent.replication.peers import Peer
 from agent.replication.replicator import Replicator
 from agent.replication.saved_state import SavedState
 from agent.replication.secondary import Secondary
+from shoal.common.aio.concurrent import run_all
 from shoal.model.errors import Unavailable
 from shoal.model.ids import NodeID
 from shoal.model.replication.records import AssignedReplication, Discard
@@ -158,6 +159,6 @@ class NodeCopies:
         self._node.changed()
 
     async def _wait_for_all(self, condition: Callable[[Facts], bool]) -> None:
-        async with asyncio.TaskGroup() as group:
-            for replicator in self._replicators.values():
-                group.create_task(replicator.wait_until(condition), name=replicator.copy.name)
+        await run_all(
+            replicator.wait_until(condition) for replicator in self._replicators.values()
+        )

@@ -11,6 +11,7 @@ from manager.access.app_views import entry_filter
 from manager.agents import agent_http
 from manager.api.backend import Backend
 from manager.store import keys
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.audit_query import parse_selection
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
@@ -53,9 +54,7 @@ class AuditHandlers:
             else:
                 entries[:] = selection.newest([*entries, *more])
 
-        async with asyncio.TaskGroup() as group:
-            for node in self._backend.operations.memory.nodes():
-                group.create_task(add(node))
+        await run_all(add(node) for node in self._backend.operations.memory.nodes())
         return call.json(Entries(entries=tuple(entries), warnings=tuple(sorted(warnings))))
 
     @handles(shoal_routes.TIMELINE)

@@ -1,6 +1,5 @@
 """Listing, promoting and aborting canaries: HTTP handlers over `manager.apps`."""
 
-import asyncio
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
@@ -16,6 +15,7 @@ from manager.apps.status.canaries import (
     watched_of,
     with_traffic,
 )
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.callers import current_caller
 from shoal.common.engine_http.router import handles
@@ -78,6 +78,4 @@ class CanaryHandlers:
             if canary.is_routed and canary.mode is not CanaryMode.PREVIEW
         ]
         read = self._backend.traffic.read_complete
-        async with asyncio.TaskGroup() as group:
-            reads = {one.canary: group.create_task(read(one, seconds)) for one in watched}
-        return {candidate: task.result() for candidate, task in reads.items()}
+        return await run_by_key((one.canary, read(one, seconds)) for one in watched)

@@ -12,6 +12,7 @@ from manager.agents.node_queries import NodeQueries
 from manager.api.backend import Backend
 from manager.mesh.admission import NO_MESH
 from manager.mesh.topology import topology_of
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -48,13 +49,10 @@ class MeshHandlers:
         topology = await self._topology(call)
         if topology is None:
             return MeshStatus()
-        async with asyncio.TaskGroup() as group:
-            answers = [
-                group.create_task(self._member(peer, measure_mtu=measure_mtu), name="paths")
-                for peer in topology.peers
-            ]
-        members = tuple(answer.result() for answer in answers)
-        return MeshStatus(subnet=topology.subnet, members=members)
+        members = await run_all(
+            self._member(peer, measure_mtu=measure_mtu) for peer in topology.peers
+        )
+        return MeshStatus(subnet=topology.subnet, members=tuple(members))
 
     @handles(shoal_routes.MESH_TOPOLOGY)
     async def topology(self, call: Call) -> web.StreamResponse:

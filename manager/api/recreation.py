@@ -1,6 +1,5 @@
 """The steps of `shoal cluster create --from`: handlers over `manager.backup.recreation`."""
 
-import asyncio
 from collections.abc import Callable, Iterable
 
 from aiohttp import web
@@ -23,6 +22,7 @@ from manager.backup.volume_restore.restore_requests import restore_status, start
 from manager.backup.volumes.selection import check_app_name
 from manager.images.transfer import ImageTransfer
 from manager.store.draft import Draft
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model.api import shoal_routes
@@ -71,11 +71,8 @@ class RecreationHandlers:
         """Return the digests that neither a registry nor a node has."""
         needed, stored = needed_images(self._memory), stored_digests(self._memory)
         own = (*(i for i in needed if i.digest in stored), *without_copy(self._memory, needed))
-        async with asyncio.TaskGroup() as group:
-            asked = {
-                i.digest: group.create_task(self._images.is_on_a_node(i.name)) for i in own
-            }
-        return {digest for digest, task in asked.items() if not task.result()}
+        asked = await run_by_key((i.digest, self._images.is_on_a_node(i.name)) for i in own)
+        return {digest for digest, exists in asked.items() if not exists}
 
     @handles(shoal_routes.RECREATION_CONTINUE)
     async def go_on(self, call: Call) -> web.StreamResponse:

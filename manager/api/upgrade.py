@@ -4,8 +4,6 @@ Nodes are queried on every request: a stored report would go stale if a node wer
 a version that does not write it.
 """
 
-import asyncio
-
 from aiohttp import web
 
 from manager.agents.node_queries import NodeQueries
@@ -14,6 +12,7 @@ from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
 from manager.view import may_write
 from shoal import __version__
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.common.engine_http.router import handles
 from shoal.model import releases
@@ -53,12 +52,11 @@ class UpgradeHandlers:
         return call.json(releases.upgrade_status(status.nodes, memory.format))
 
     async def _status(self, memory: Memory) -> releases.UpgradeStatus:
-        async with asyncio.TaskGroup() as group:
-            answers = [
-                group.create_task(self._release(node), name=f"version of {node.id}")
-                for node in sorted(memory.nodes(), key=lambda node: node.hostname)
-            ]
-        return releases.upgrade_status([task.result() for task in answers], memory.format)
+        answers = await run_all(
+            self._release(node)
+            for node in sorted(memory.nodes(), key=lambda node: node.hostname)
+        )
+        return releases.upgrade_status(answers, memory.format)
 
     async def _release(self, node: Node) -> NodeRelease:
         version = await self._queries.version(node.id)

@@ -4,7 +4,6 @@ Manager nodes are preferred, because every image lookup queries them. Runs on th
 replaces lost copies every few minutes and when nodes change.
 """
 
-import asyncio
 from collections.abc import Iterable, Sequence
 
 import structlog
@@ -13,6 +12,7 @@ from manager.agents.agent_http import ask
 from manager.agents.connector import AgentConnector
 from manager.images.hosts import COPIES, Copy, ImageHosts
 from manager.store.memory import Memory
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
@@ -71,9 +71,7 @@ class ImageCopies:
         """Copy what the leader has built or uploaded, so that a new one can roll it out."""
         names = {name for spec in specs for name in image_names(spec) if "@" in name}
         if len(self._hosts.managers()) > 1:
-            async with asyncio.TaskGroup() as group:
-                for name in names:
-                    group.create_task(self._replicate(name), name="image copy")
+            await run_all(self._replicate(name) for name in names)
 
     async def _replicate(self, name: str) -> bool:
         reference = parse_reference(name)

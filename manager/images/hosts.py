@@ -21,6 +21,7 @@ from manager.agents.connector import AgentConnector
 from manager.capabilities import has_capability, nodes_without_image_sharing
 from manager.dispatcher.seeded_volumes import is_done_with, volumes_to_ask
 from manager.view import View
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.pacing import paced
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import monotonic
@@ -271,13 +272,10 @@ class ImageHosts:
         self, hosts: Iterable[Node], reference: Reference, reader: Reader = _NO_READER
     ) -> list[Copy]:
         """Query nodes for their copies of an image, skipping the requesting node."""
-        async with asyncio.TaskGroup() as group:
-            asked = [
-                group.create_task(self._ask(host, reference, reader))
-                for host in hosts
-                if host.id != reader.node
-            ]
-        found = [each for task in asked if (each := task.result()) is not None]
+        asked = await run_all(
+            self._ask(host, reference, reader) for host in hosts if host.id != reader.node
+        )
+        found = [copy for copy in asked if copy is not None]
         for copy in found:
             self._remember(copy)
         return found

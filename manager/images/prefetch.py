@@ -5,7 +5,6 @@ node before it has finished. This is only a head start: a task still fetches wha
 lacks. Images from a registry are left to the tasks, which have the credentials.
 """
 
-import asyncio
 from collections.abc import Iterator
 from functools import partial
 
@@ -15,6 +14,7 @@ from manager.controller_runner import Jobs
 from manager.images.copies import copy_image
 from manager.images.hosts import ImageHosts
 from manager.view import View
+from shoal.common.aio.concurrent import run_all
 from shoal.model.apps.project_binds import is_data_image
 from shoal.model.capabilities import Capability
 from shoal.model.changes import Event
@@ -81,9 +81,7 @@ class ImagePrefetch:
             return
         having = {copy.node for copy in copies}
         queue = (node for node in nodes if node.id not in having)
-        async with asyncio.TaskGroup() as group:
-            for _ in range(PARALLEL_COPIES):
-                group.create_task(self._copy_in_turn(queue, name), name="image prefetch")
+        await run_all(self._copy_in_turn(queue, name) for _ in range(PARALLEL_COPIES))
 
     async def _copy_in_turn(self, queue: Iterator[Node], name: str) -> None:
         for node in queue:

@@ -14,6 +14,7 @@ from yarl import URL
 
 from manager.ingress.traefik_service import active_settings
 from manager.view import View
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.clock import Clock
 from shoal.common.outbound.http_client import failure_reason
@@ -60,11 +61,10 @@ async def probe_service(view: View, clock: Clock, service: Service) -> list[Prob
         age = (clock.now() - service.updated_at).total_seconds()
         await asyncio.sleep(min(max(_ROUTE_SECONDS - age, 0), _ROUTE_SECONDS))
     targets = list(_targets(view, service))
-    async with asyncio.TaskGroup() as group:
-        probes = [group.create_task(probe(target), name="probe") for target in targets]
+    probes = await run_all(probe(target) for target in targets)
     ports = ingress_ports(service.endpoint.ports)
     addresses = [f"{port.published_port}/{protocol_of(port)}" for port in ports]
-    return with_taken_ports([task.result() for task in probes], addresses, _ready_nodes(view))
+    return with_taken_ports(probes, addresses, _ready_nodes(view))
 
 
 def with_taken_ports(

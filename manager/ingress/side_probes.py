@@ -1,6 +1,5 @@
 """Asks an ingress node to send GETs to the old and the new version of a canary."""
 
-import asyncio
 from functools import partial
 from urllib.parse import urlencode
 
@@ -9,6 +8,7 @@ from manager.agents.connector import AgentConnector
 from manager.agents.node_queries import NodeQueries
 from manager.ingress.traefik_service import ingress_nodes
 from manager.view import View
+from shoal.common.aio.concurrent import run_by_key
 from shoal.model.api.shoal_routes import CANARY_PROBE
 from shoal.model.errors import ClusterError, Unavailable
 from shoal.model.ingress.probes import ProbeStatuses
@@ -47,9 +47,8 @@ async def await_canary_routes(
     """Wait until each Traefik reaches the new version; return the nodes that did not."""
     target = f"{CANARY_PROBE.path()}?{urlencode({'service': service.id, 'new': 1, 'old': 0})}"
     queries = NodeQueries(partial(get, agents), _SECONDS)
-    async with asyncio.TaskGroup() as group:
-        probes = {
-            node.name: group.create_task(queries.read_or_none(node.id, target, ProbeStatuses))
-            for node in ingress_nodes(view)
-        }
-    return sorted(name for name, probe in probes.items() if probe.result() is None)
+    probes = await run_by_key(
+        (node.name, queries.read_or_none(node.id, target, ProbeStatuses))
+        for node in ingress_nodes(view)
+    )
+    return sorted(name for name, probe in probes.items() if probe is None)

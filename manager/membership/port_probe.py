@@ -14,6 +14,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from functools import partial
 from typing import Any, Protocol
 
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.hedged_requests import hedged
 from shoal.model.ids import NodeID
 
@@ -72,9 +73,4 @@ async def _probe(address: str, connect: Connect, seconds: float) -> None:
 
 async def probe_all(probe: Probe, addresses: Mapping[NodeID, str]) -> Mapping[NodeID, bool]:
     """Probe all addresses concurrently and return the result for each node."""
-    async with asyncio.TaskGroup() as group:
-        answers = {
-            node: group.create_task(probe(address), name=f"ask {node}")
-            for node, address in addresses.items()
-        }
-    return {node: answer.result() for node, answer in answers.items()}
+    return await run_by_key((node, probe(address)) for node, address in addresses.items())

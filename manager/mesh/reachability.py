@@ -5,7 +5,6 @@ address counts only if it gives the same response as the node does inside the me
 router may serve a page of its own there.
 """
 
-import asyncio
 import errno
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
@@ -21,6 +20,7 @@ from manager.store.commit import Commit
 from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from manager.view import View, has_mesh
+from shoal.common.aio.concurrent import run_all, run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.changes import Change, Delete, Event
 from shoal.model.formats.addresses import family_of
@@ -115,12 +115,9 @@ class Reachability:
             for peer in peers
             if peer.node_id in up and self._schedules[peer.node_id].due <= monotonic()
         ]
-        async with asyncio.TaskGroup() as group:
-            checks = {
-                peer.node_id: group.create_task(self._check(peer, checker))
-                for peer in due[:_NODES_AT_ONCE]
-            }
-        results = {node: task.result() for node, task in checks.items()}
+        results = await run_by_key(
+            (peer.node_id, self._check(peer, checker)) for peer in due[:_NODES_AT_ONCE]
+        )
         await self._store({node: got for node, got in results.items() if got is not None})
         waits = (schedule.due - monotonic() for schedule in self._schedules.values())
         return max(min(waits, default=_RETRY_SECONDS), 0.0)
@@ -151,12 +148,9 @@ class Reachability:
             return None if is_early else {}
         record = self._memory.keyed(NodeAddresses, peer.node_id)
         public = record.public if record else ()
-        async with asyncio.TaskGroup() as group:
-            asked = [
-                group.create_task(self._ask_outside(address, is_public=address in public))
-                for address in addresses
-            ]
-        responses = [task.result() for task in asked]
+        responses = await run_all(
+            self._ask_outside(address, is_public=address in public) for address in addresses
+        )
         # Many routers do not loop a connection to their own address back.
         own_router = known_addresses(checker)
         verdicts = {

@@ -1,6 +1,5 @@
 """The leader's controller of the rolling reboot."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any
 
@@ -18,6 +17,7 @@ from manager.reboots.requests import ended
 from manager.store.commit import Commit
 from manager.store.memory import Memory
 from manager.view import managers_in
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.stalls import awake_time, awake_timeout
 from shoal.common.clock import Clock
 from shoal.model.capabilities import Capability
@@ -149,14 +149,11 @@ class RollingReboots:
         return node is not None and has_capability(self._memory, node, Capability.REBOOT_CHECK)
 
     async def _silent_managers(self) -> set[NodeID]:
-        async with asyncio.TaskGroup() as group:
-            probes = {
-                node: group.create_task(
-                    self._tools.is_serving(address), name=f"probe of {node}"
-                )
-                for node, address in managers_in(self._memory).items()
-            }
-        return {node for node, probe in probes.items() if not probe.result()}
+        probes = await run_by_key(
+            (node, self._tools.is_serving(address))
+            for node, address in managers_in(self._memory).items()
+        )
+        return {node for node, is_serving in probes.items() if not is_serving}
 
     async def _order(
         self, queue: RollingReboot, entry: QueuedNode, seen: turns.Observed

@@ -54,6 +54,7 @@ SHARED_MODULES = (
     "shoal.common.aio.background_loops",
     "shoal.common.aio.dedicated_thread",
     "shoal.common.aio.stalls",
+    "shoal.common.aio.concurrent",
     "shoal.common.cluster.vital_files",
     "shoal.common.host.damaged_files",
     "shoal.common.host.host_problems",

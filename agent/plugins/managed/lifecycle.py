@@ -26,6 +26,7 @@ from agent.plugins.managed.process import PluginProcesses
 from agent.plugins.managed.record import Content, PluginRecord
 from agent.plugins.registry import Installed
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.linux.checked_reads import DamagedFile
 from shoal.common.linux.synced_files import replace_file, sync_directory
@@ -223,9 +224,7 @@ class ManagedPlugins:
 
     async def stop_for_shutdown(self) -> None:
         """Stop all plugins so they flush their data; they stay enabled for the next boot."""
-        async with asyncio.TaskGroup() as group:
-            for record in self:
-                group.create_task(self._stop(record), name=f"stop {record.name}")
+        await run_all(self._stop(record) for record in self)
 
     def check_unused(self, record: PluginRecord) -> None:
         if users := self.host.users_of(record.name):

@@ -1,11 +1,11 @@
 """`GET /shoal/v1/charts`: sums the chart data of all nodes."""
 
-import asyncio
 from contextlib import aclosing
 
 from manager.api.backend import Backend
 from manager.api.observability.host_query import HostQuery
 from manager.api.observability.selection import nodes_to_ask, selected_node, selected_services
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.call import Call
 from shoal.model.api.charts import (
     KEPT_HOURS,
@@ -52,7 +52,5 @@ async def gather_charts(backend: Backend, call: Call) -> Charts:
         except ClusterError as error:
             warnings.append(f"The metrics of {node.name} are missing: {error}")
 
-    async with asyncio.TaskGroup() as group:
-        for node in nodes:
-            group.create_task(add(node), name="charts")
+    await run_all(add(node) for node in nodes)
     return charts_of(query, step, total, tuple(sorted(warnings)))

@@ -4,7 +4,6 @@ A deploy asks before it plans. The leader asks again when such a service or a no
 while a task waits, because an address can move to another host or appear late.
 """
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from urllib.parse import urlencode
@@ -15,6 +14,7 @@ from manager.store.commit import Commit
 from manager.store.keyed_changes import edit
 from manager.store.memory import Memory
 from manager.view import View
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import acting_as
 from shoal.model.api.shoal_routes import HOST_ADDRESSES
 from shoal.model.apps.port_addresses import (
@@ -49,10 +49,11 @@ async def survey_addresses(
             survey[address][node] = states[address]
 
     with acting_as(SHOAL):  # deployers may publish on an address too
-        async with asyncio.TaskGroup() as group:
-            for node in [node for node in view.nodes() if not is_down(node)]:
-                for start in range(0, len(wanted), MAX_ADDRESSES):
-                    group.create_task(add(node.id, wanted[start : start + MAX_ADDRESSES]))
+        await run_all(
+            add(node.id, wanted[start : start + MAX_ADDRESSES])
+            for node in [node for node in view.nodes() if not is_down(node)]
+            for start in range(0, len(wanted), MAX_ADDRESSES)
+        )
     return survey
 
 

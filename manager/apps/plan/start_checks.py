@@ -3,7 +3,6 @@
 An unresponsive node, or one older than 0.3, reports no obstacle.
 """
 
-import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urlencode
 
@@ -14,6 +13,7 @@ from msgspec.structs import replace
 from manager.agents.node_queries import AskAgent, NodeQueries
 from manager.apps.plan.dry_run import Forecast
 from manager.view import View
+from shoal.common.aio.concurrent import run_all, run_by_key
 from shoal.model.api.apps import PlannedChange
 from shoal.model.api.host_paths import MAX_PATHS
 from shoal.model.api.shoal_routes import START_CHECK
@@ -69,15 +69,12 @@ class StartChecks:
 
     async def with_obstacles(self, forecast: Forecast) -> tuple[PlannedChange, ...]:
         """Return the forecast's changes, with the obstacles to starting their tasks."""
-        async with asyncio.TaskGroup() as group:
-            found = {
-                short_name(spec): group.create_task(
-                    self._obstacles(nodes, self._needs(forecast.later, spec))
-                )
-                for spec, nodes in forecast.starts
-            }
+        found = await run_by_key(
+            (short_name(spec), self._obstacles(nodes, self._needs(forecast.later, spec)))
+            for spec, nodes in forecast.starts
+        )
         return tuple(
-            replace(change, obstacles=tuple(found[change.name].result()[:_NAMED]))
+            replace(change, obstacles=tuple(found[change.name][:_NAMED]))
             if change.kind == "service" and change.name in found
             else change
             for change in forecast.changes
@@ -111,9 +108,8 @@ class StartChecks:
             (node for node in nodes if node.state is NodeState.READY),
             key=lambda node: node.name,
         )
-        async with asyncio.TaskGroup() as group:
-            answers = [group.create_task(self._answer(node, path)) for node in ready]
-        return [obstacle for answer in answers for obstacle in answer.result()]
+        answers = await run_all(self._answer(node, path) for node in ready)
+        return [obstacle for answer in answers for obstacle in answer]
 
     async def _answer(self, node: Node, path: str) -> Sequence[str]:
         try:

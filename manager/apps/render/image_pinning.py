@@ -21,6 +21,7 @@ from manager.apps.render.platform_notices import (
 )
 from manager.capabilities import nodes_without_image_sharing
 from manager.view import View, managers_in
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.aio.stalls import awake_timeout
 from shoal.common.engine_http.response_parser import parse_error
 from shoal.model.api.apps import DeployRequest
@@ -96,16 +97,14 @@ class ImagePinner:
         }
         specs = (service.spec for service in app.services.values())
         self._built = {image_of(spec) for spec in specs if short_name(spec) in keys}
-        async with asyncio.TaskGroup() as group:
-            tasks = {
-                name: group.create_task(self._pinned(service), name=f"pin image of {name}")
-                for name, service in app.services.items()
-            }
+        services = await run_by_key(
+            (name, self._pinned(service)) for name, service in app.services.items()
+        )
         if self._refusals:
             raise InvalidArgument.listing(sorted(self._refusals)).with_code(self._code)
         return replace(
             app,
-            services={name: task.result() for name, task in tasks.items()},
+            services=services,
             notices=(*app.notices, *sorted(self._notices)),
         )
 

@@ -1,6 +1,5 @@
 """Lists domains with their source, DNS check and certificate."""
 
-import asyncio
 from collections.abc import Iterator, Sequence
 from datetime import datetime
 
@@ -19,6 +18,7 @@ from manager.ingress.routing_table import routing_table
 from manager.ingress.status import ingress_status
 from manager.serving import is_down
 from manager.view import View, public_addresses_of
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.engine_http.callers import caller_apps
 from shoal.model.access.records import SETTINGS_NAME, AccessSettings
@@ -173,7 +173,5 @@ async def _resolved(hosts: set[str], resolve: Resolve) -> dict[str, set[str]]:
             host = waiting.pop()
             found[host] = await resolve(host.replace("*", "any-name"))
 
-    async with asyncio.TaskGroup() as group:
-        for _ in range(_LOOKUPS):
-            group.create_task(look_up(), name="DNS check")
+    await run_all(look_up() for _ in range(_LOOKUPS))
     return found

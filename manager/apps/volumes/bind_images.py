@@ -1,6 +1,5 @@
 """Finds uploaded images that a deploy can reuse instead of uploading again."""
 
-import asyncio
 from collections.abc import Iterable, Iterator, Sequence
 from urllib.parse import urlencode
 
@@ -10,6 +9,7 @@ from manager.apps.volumes.bind_volumes import admin_images
 from manager.apps.volumes.seed_states import VolumeState
 from manager.control.operations import Operations
 from manager.view import managers_in
+from shoal.common.aio.concurrent import run_all
 from shoal.common.engine_http.callers import caller_is_limited
 from shoal.model.api.shoal_routes import IMAGE_ALLOW
 from shoal.model.apps.project_binds import (
@@ -85,12 +85,7 @@ class ReusableImages:
             me, managers = {self._operations.me}, ready & managers_in(self._view).keys()
             self._found[image] = False
             for nodes in (me, managers - me, ready - managers - me):
-                async with asyncio.TaskGroup() as group:
-                    asked = [
-                        group.create_task(self._has(node, image))
-                        for node in nodes - self._silent
-                    ]
-                if any(task.result() for task in asked):
+                if any(await run_all(self._has(node, image) for node in nodes - self._silent)):
                     self._found[image] = True
                     break
         return self._found[image]

@@ -4,7 +4,6 @@ Hosts use an existing volume as it is, so the new options would be ignored. Mess
 options without their values, which may be passwords.
 """
 
-import asyncio
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from shlex import join, quote
@@ -16,6 +15,7 @@ import msgspec
 from manager.agents.node_queries import AskAgent
 from manager.orchestration.scheduler.volume_claims import report_of
 from manager.view import View, adopted_volumes
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_timeout
 from shoal.model.apps.versions import app_of
 from shoal.model.container import DriverConfig, Mount
@@ -72,9 +72,8 @@ async def changed_volumes(
     if not declared:
         return []
     nodes = list(view.nodes())
-    async with asyncio.TaskGroup() as group:
-        asked = [group.create_task(_volumes_of(node, declared, ask)) for node in nodes]
-    answers = [(node, task.result()) for node, task in zip(nodes, asked, strict=True)]
+    asked = await run_all(_volumes_of(node, declared, ask) for node in nodes)
+    answers = list(zip(nodes, asked, strict=True))
     return list(filter(None, (_mismatch(view, volume, answers) for volume in declared)))
 
 

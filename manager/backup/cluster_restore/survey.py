@@ -10,6 +10,7 @@ import msgspec
 from manager.agents.agent_http import get
 from manager.agents.connections import connect_to_agent
 from manager.agents.connector import AgentConnection
+from shoal.common.aio.concurrent import run_all
 from shoal.common.pki.certificates import Role
 from shoal.common.pki.identity import Identity
 from shoal.common.pki.tls import client_context, peer_of_transport
@@ -50,9 +51,7 @@ class Survey:
         while True:
             self.addresses |= addresses
             asked.update(addresses.items())
-            async with asyncio.TaskGroup() as group:
-                for node in addresses:
-                    group.create_task(self._ask(node), name="survey")
+            await run_all(self._ask(node) for node in addresses)
             addresses = {
                 peer.node_id: peer.address
                 for state in self.states.values()

@@ -4,6 +4,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from itertools import compress
 
 import structlog
 
@@ -13,6 +14,7 @@ from manager.backup.images.to_node import load_images
 from manager.backup.images.tools import ImageTools
 from manager.backup.storage.image_repository import ImageRepository, newest_with
 from manager.store.keyed_changes import delete, edit
+from shoal.common.aio.concurrent import run_all
 from shoal.common.aio.stalls import awake_time
 from shoal.common.backup.restic import Snapshot
 from shoal.common.clock import monotonic
@@ -96,9 +98,8 @@ class ImageRestore:
 
         while True:
             asked_at = monotonic()
-            async with asyncio.TaskGroup() as group:
-                asked = [(image, group.create_task(is_lost(image))) for image in images]
-            images = [image for image, task in asked if task.result()]
+            lost = await run_all(map(is_lost, images))
+            images = list(compress(images, lost))
             is_unsure = bool(images) and self._tools.nodes.has_slow_node(asked_at)
             if not is_unsure or awake_time() >= patience_ends:
                 return images
@@ -131,10 +132,11 @@ class ImageRestore:
                 self._fetched_at[image.digest] = self._tools.clock.now()
                 _log.info("image restored from the backups", image=image.name)
 
-        async with asyncio.TaskGroup() as group:
-            for snapshot in snapshots:
-                if snapshot.id in wanted:
-                    group.create_task(fetch(snapshot, wanted[snapshot.id]), name="load images")
+        await run_all(
+            fetch(snapshot, wanted[snapshot.id])
+            for snapshot in snapshots
+            if snapshot.id in wanted
+        )
         return dict(sorted(failures.items()))
 
     async def _record(self, failures: dict[str, str]) -> None:

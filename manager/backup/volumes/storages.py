@@ -13,10 +13,11 @@ from manager.backup.volumes.restore_targets import targets_of
 from manager.backup.volumes.status import schedule_of
 from manager.store.encryption import Sealer
 from manager.view import View
+from shoal.common.aio.concurrent import run_all
 from shoal.common.backup.restic import Snapshot
 from shoal.model.api.volume_backups import BackupSource
 from shoal.model.backup import SCHEDULED, BackupSchedule, Credentials
-from shoal.model.errors import ClusterError, FailedPrecondition, NotFound, first_of
+from shoal.model.errors import ClusterError, FailedPrecondition, NotFound
 
 OpenVolumes = Callable[[BackupSource, str], AbstractAsyncContextManager[Repositories]]
 """Opens a storage of volume backups; it must have the given mark, unless that is empty."""
@@ -120,10 +121,5 @@ async def _read(
             except ClusterError as error:
                 errors[name] = error
 
-    try:
-        async with asyncio.TaskGroup() as group:
-            for name in sorted(names):
-                group.create_task(read(name), name=f"snapshots of {name}")
-    except ExceptionGroup as failures:
-        raise first_of(failures) from failures
+    await run_all(read(name) for name in sorted(names))
     return found, errors

@@ -18,6 +18,7 @@ from manager.ingress.floating_ip.service import floating_ips_at
 from manager.ingress.traefik_service import ingress_nodes, is_chosen
 from manager.serving import is_down
 from manager.view import View, has_mesh, public_addresses_of
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.common.outbound.http_client import failure_reason, read_small_body
 from shoal.model.errors import ResourceExhausted
@@ -73,15 +74,11 @@ class ChallengeCheck:
         ) as session:
             while True:
                 nodes = self._nodes_to_ask(addresses)
-                async with asyncio.TaskGroup() as group:
-                    asked = [
-                        group.create_task(self._ask(session, node, token, response))
-                        for node in nodes
-                    ]
+                asked = await run_all(
+                    self._ask(session, node, token, response) for node in nodes
+                )
                 is_late = monotonic() >= deadline
-                answers = [
-                    (node, task.result()) for node, task in zip(nodes, asked, strict=True)
-                ]
+                answers = list(zip(nodes, asked, strict=True))
                 problems = self._problems(
                     answers, addresses, needs_all=needs_all, is_late=is_late
                 )

@@ -1,6 +1,5 @@
 """The leader's controller for DNS records: chooses addresses, and keeps each zone in step."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta
 from functools import partial
@@ -22,6 +21,7 @@ from manager.store.encryption import Sealer
 from manager.store.keyed_changes import put
 from manager.store.memory import Memory
 from manager.view import View, has_mesh, public_addresses_of
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock, monotonic
 from shoal.common.error_text import printable
 from shoal.model.changes import Change, Delete, Update
@@ -151,9 +151,7 @@ class DnsRecords:
             pause = _CHECK_SECONDS if responds else _RECHECK_SECONDS
             self._checks_due[entry] = monotonic() + pause
 
-        async with asyncio.TaskGroup() as group:
-            for entry in entries:
-                group.create_task(check(entry))
+        await run_all(check(entry) for entry in entries)
 
     def _urls(self) -> set[str]:
         return {name.address_from for _, name in managed_names(self._memory)} - {""}

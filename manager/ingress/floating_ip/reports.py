@@ -9,6 +9,7 @@ from manager.capabilities import has_capability
 from manager.ingress.floating_ip.status import floating_status
 from manager.serving import is_down
 from manager.view import View, floating_ip_of
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.clock import monotonic
 from shoal.model.api.shoal_routes import FLOATING_IP_REPORT
 from shoal.model.capabilities import Capability
@@ -36,12 +37,10 @@ async def ask_nodes(
     queries = NodeQueries(ask, _PROBE_SECONDS if probe else _SECONDS)
     query = urlencode({"address": address, "probe": int(probe)})
     target = f"{FLOATING_IP_REPORT.path()}?{query}"
-    async with asyncio.TaskGroup() as group:
-        asked = {
-            node.id: group.create_task(queries.read_or_none(node.id, target, FloatingReport))
-            for node in nodes
-        }
-    return {node: report for node, task in asked.items() if (report := task.result())}
+    asked = await run_by_key(
+        (node.id, queries.read_or_none(node.id, target, FloatingReport)) for node in nodes
+    )
+    return {node: report for node, report in asked.items() if report}
 
 
 async def current_status(

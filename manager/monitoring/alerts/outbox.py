@@ -1,6 +1,5 @@
 """Sends due alerts to all channels concurrently, and backs off from failing channels."""
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from datetime import datetime
 
@@ -11,6 +10,7 @@ from manager.monitoring.alerts.rules import Tracker, settings_of
 from manager.pauses import HEARTBEATS
 from manager.view import View
 from shoal.common.aio.backoff import Backoff
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import Clock, monotonic
 from shoal.model.alerts import AlertChannel
 from shoal.model.api.alerts import ChannelKind
@@ -45,9 +45,7 @@ class Outbox:
         self._beats: dict[bytes, float] = {}
 
     async def send(self, tracker: Tracker) -> None:
-        async with asyncio.TaskGroup() as group:
-            for channel in self._ready():
-                group.create_task(self._send_to(channel, tracker), name="alerts to a channel")
+        await run_all(self._send_to(channel, tracker) for channel in self._ready())
 
     async def beat(self) -> None:
         """Call the heartbeat URLs that are due, unless they watch the old cluster."""

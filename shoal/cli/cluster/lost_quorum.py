@@ -31,6 +31,7 @@ from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.cluster.survivors import Plan
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.subcommands import Subcommands
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.error_text import printable
 from shoal.model.api.docker_routes import SWARM_INIT, SWARM_SET_MANAGERS
 from shoal.model.api.quorum import RECOVER_COMMAND, HostQuorum, ManagerContact
@@ -94,12 +95,10 @@ async def _recover(arguments: argparse.Namespace) -> int:
         await name_cluster(next(iter(managers.values())).client, arguments)
         if working := next((host for host in hosts if host.state.has_quorum), None):
             raise survivors.has_quorum_error(working.name)
-        async with asyncio.TaskGroup() as group:
-            views = {
-                node_id: group.create_task(_view_of(host), name=host.name)
-                for node_id, host in managers.items()
-            }
-        plan = survivors.choose({k: v.result() for k, v in views.items()}, arguments.keep)
+        views = await run_by_key(
+            (node_id, _view_of(host)) for node_id, host in managers.items()
+        )
+        plan = survivors.choose(views, arguments.keep)
         kept = managers[plan.kept.node_id]
         if kept.is_locked:
             raise FailedPrecondition(

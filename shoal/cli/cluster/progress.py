@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Protocol, TypeVar
 
 from shoal.cli.apps.display import Display, open_display
+from shoal.common.aio.concurrent import run_all
 from shoal.model.api.apps import Progress
 from shoal.model.errors import ClusterError, FailedPrecondition
 
@@ -74,9 +75,7 @@ class HostProgress:
             except ClusterError as error:
                 return error
 
-        async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(attempt(host), name=host.name) for host in hosts]
-        results = [task.result() for task in tasks]
+        results = await run_all(attempt(host) for host in hosts)
         if errors := [str(result) for result in results if isinstance(result, ClusterError)]:
             raise FailedPrecondition("\n".join(errors))
         return [result for result in results if not isinstance(result, ClusterError)]

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import NamedTuple
 
 from shoal.cli.client.remote_host import RemoteHost
+from shoal.common.aio.concurrent import run_by_key
 from shoal.model.validate.mesh import split_endpoint
 
 _FLIGHT_SECONDS = 0.5
@@ -98,10 +99,8 @@ async def probe_udp(hosts: Sequence[Probed]) -> Mapping[str, set[str]] | None:
         senders = {other.host.name for n, other in enumerate(hosts) if f"from {n}" in lines}
         return None if done.status else senders
 
-    async with asyncio.TaskGroup() as group:
-        tasks = {
-            own.host.name: group.create_task(senders_of(index, own), name=own.host.name)
-            for index, own in enumerate(hosts)
-        }
-    found = {name: senders for name, t in tasks.items() if (senders := t.result()) is not None}
+    heard = await run_by_key(
+        (own.host.name, senders_of(index, own)) for index, own in enumerate(hosts)
+    )
+    found = {name: senders for name, senders in heard.items() if senders is not None}
     return found if len(found) == len(hosts) else None

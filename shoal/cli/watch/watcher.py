@@ -16,6 +16,7 @@ from shoal.cli.compose.referenced_files import files_for_manager
 from shoal.cli.watch.containers import Container
 from shoal.cli.watch.rules import REBUILD, RESTART, SYNC, SYNC_RESTART, Rule
 from shoal.cli.watch.snapshots import Snapshot, changes_between, take_snapshot
+from shoal.common.aio.concurrent import run_all
 from shoal.common.clock import monotonic
 from shoal.model.errors import ClusterError, Unavailable
 
@@ -143,10 +144,11 @@ class ServiceWatcher:
             if running.image != old_image:
                 self._in_image = files
             self._note_containers(running)
-        async with asyncio.TaskGroup() as group:
-            for container_id, name in running.replicas.items():
-                if self._failed.get(container_id) != files:
-                    group.create_task(self._update(container_id, name, files), name=name)
+        await run_all(
+            self._update(container_id, name, files)
+            for container_id, name in running.replicas.items()
+            if self._failed.get(container_id) != files
+        )
 
     def _note_containers(self, running: Running) -> None:
         known = self._in_containers

@@ -1,11 +1,11 @@
 """The last step of a deploy or rollback: checks that the running app responds."""
 
-import asyncio
 from collections.abc import Collection, Container, Mapping
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from shoal.common.aio.concurrent import run_by_key
 from shoal.common.deploy_checks.answers import DEFAULT_SECONDS, await_answer
 from shoal.common.deploy_checks.https import await_certificates, ensure_ingress
 from shoal.common.deploy_checks.interfaces import AppCluster, Cluster, Display
@@ -117,17 +117,16 @@ async def await_answers(
     waited: float = 0,
 ) -> tuple[ServiceFailure, ...]:
     """Probe the running services together; return failures of those that do not respond."""
-    async with asyncio.TaskGroup() as group:
-        waits = {
-            service.name: group.create_task(
-                await_answer(cluster, service, timeout or DEFAULT_SECONDS, display, waited),
-                name=service.name,
-            )
-            for service in services
-            if service.running and service.state not in ("completed", "scheduled")
-        }
+    errors = await run_by_key(
+        (
+            service.name,
+            await_answer(cluster, service, timeout or DEFAULT_SECONDS, display, waited),
+        )
+        for service in services
+        if service.running and service.state not in ("completed", "scheduled")
+    )
     return tuple(
-        ServiceFailure(service=name, message=wait.result(), outcome=problems.get(name, _ADVICE))
-        for name, wait in waits.items()
-        if wait.result()
+        ServiceFailure(service=name, message=error, outcome=problems.get(name, _ADVICE))
+        for name, error in errors.items()
+        if error
     )
