@@ -65,9 +65,8 @@ class SwarmHandlers:
     @handles(docker_routes.SWARM_LEAVE)
     async def leave(self, call: Call) -> web.StreamResponse:
         """Only a node's agent can leave a cluster."""
-        raise FailedPrecondition(
-            "run `docker swarm leave` on the host that should leave the cluster"
-        )
+        command = "docker swarm leave" + " --force" * call.flag("force")
+        raise FailedPrecondition(f"run `{command}` on the host that should leave the cluster")
 
     @handles(docker_routes.SWARM_UPDATE)
     async def update(self, call: Call) -> web.StreamResponse:

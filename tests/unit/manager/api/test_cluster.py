@@ -322,7 +322,7 @@ async def test_info_reports_swarm_state_and_leave_is_left_to_the_agent(tmp_path:
         assert "two-manager" in info["Warnings"][0]
         status, refusal = await client.ask("POST", "/swarm/leave?force=1")
         assert status == 400
-        assert "run `docker swarm leave` on the host" in refusal["message"]
+        assert "run `docker swarm leave --force` on the host" in refusal["message"]
         manager.kv.reachable = False
         info = await client.get("/internal/info")
         assert "does not have a leader" in info["Swarm"]["Error"]
