@@ -374,7 +374,7 @@ class Deployer:
 
 
 def _volume_rows(before: View, plan: DeployPlan) -> VolumeRows:
-    return VolumeRows(before, (step.spec.name for step in plan.services))
+    return VolumeRows(before, [step.spec for step in plan.services])
 
 
 def patience_of(seconds: int) -> timedelta:

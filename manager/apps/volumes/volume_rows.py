@@ -1,7 +1,7 @@
 """Says where each volume of an app is, for plans and for the progress of a deploy. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
 from manager.orchestration.scheduler.outdated_copies import outdated_copies
@@ -18,6 +18,7 @@ from shoal.model.formats.wording import first_names
 from shoal.model.ids import NodeID
 from shoal.model.objects import Service
 from shoal.model.replication.records import ReplicatedVolume
+from shoal.model.spec.service import ServiceSpec
 from shoal.model.task_context import context_of
 from shoal.model.template import expand, is_per_task
 from shoal.model.volumes.local_volumes import (
@@ -43,10 +44,11 @@ class _Use(NamedTuple):
 class VolumeRows:
     """Compares a later state of the cluster with the volumes that `before` has."""
 
-    def __init__(self, before: View, services: Iterable[str]) -> None:
-        self._services = tuple(services)
-        self._places = _places(before)
+    def __init__(self, before: View, specs: Sequence[ServiceSpec]) -> None:
+        self._services = tuple(spec.name for spec in specs)
         self._mounted = set(_uses(before, self._services))
+        has_volumes = self._mounted or any(volume_mounts(spec) for spec in specs)
+        self._places = _places(before) if has_volumes else {}  # which reads every task
 
     def planned(self, later: View, external: Iterable[str] = ()) -> tuple[PlannedVolume, ...]:
         """Return a row for each volume of the services, sorted by name."""
