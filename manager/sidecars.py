@@ -7,7 +7,7 @@ it never changes.
 
 from collections.abc import Iterator, Sequence
 
-from manager.view import View
+from manager.view import View, creation_order
 from shoal.model.defaults import Mode, is_job, mode_of, replicas_of
 from shoal.model.objects import Service, Task
 from shoal.model.sidecars import NamespaceOwners, is_sidecar, network_owner, owner_names
@@ -149,7 +149,7 @@ def is_blocked(task: Task) -> bool:
 
 def _lasting_task(view: View, living: Sequence[Task]) -> Task:
     """Return which of a slot's overlapping tasks will keep running."""
-    oldest, *newer = sorted(living, key=lambda task: (task.created_at, task.id))
+    oldest, *newer = sorted(living, key=creation_order)
     successors = [task for task in newer if not is_blocked(task)]
     if not successors:
         return oldest

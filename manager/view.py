@@ -355,3 +355,8 @@ def is_lost(node: Node) -> bool:
     return node.state is NodeState.DOWN or (
         node.lost_since is not None and not node.is_connected
     )
+
+
+def creation_order(task: Task) -> tuple[object, str]:
+    """Sort key: the oldest task first."""
+    return (task.created_at, task.id)

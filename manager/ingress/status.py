@@ -12,9 +12,8 @@ from manager.ingress.traefik_service import (
     proxy_tasks,
 )
 from manager.orchestration.orchestrator.global_nodes import constraints_of
-from manager.orchestration.orchestrator.slots import creation_order
 from manager.serving import is_down, is_wanted_and_running
-from manager.view import View, floating_ip_of, has_mesh, public_addresses_of
+from manager.view import View, creation_order, floating_ip_of, has_mesh, public_addresses_of
 from shoal.model.capabilities import Capability
 from shoal.model.constraints import first_unmet
 from shoal.model.ingress.api import IngressHost, IngressSpec, IngressStatus

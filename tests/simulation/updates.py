@@ -14,12 +14,11 @@ from manager.orchestration.orchestrator.global_nodes import accepts_new_tasks
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
     by_slot,
-    creation_order,
     ended_by_itself,
     is_finished,
     slot_key_of,
 )
-from manager.view import machine_of
+from manager.view import creation_order, machine_of
 from shoal.model.changes import Event
 from shoal.model.constraints import first_unmet, parse_all
 from shoal.model.defaults import (

@@ -25,7 +25,6 @@ from manager.orchestration.orchestrator.readiness import (
 )
 from manager.orchestration.orchestrator.slots import (
     awaits_reboot,
-    creation_order,
     slot_key_of,
     stopping,
     unreachable,
@@ -37,7 +36,7 @@ from manager.orchestration.scheduler.volume_hosts import pinned_volumes
 from manager.serving import is_unhealthy
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.stop_times import stop_time
-from manager.view import View
+from manager.view import View, creation_order
 from manager.volume_writers import grace_period_end
 from shoal.model.canary.records import Canary, is_candidate
 from shoal.model.defaults import job_schedule, update_rule

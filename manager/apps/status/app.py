@@ -15,7 +15,7 @@ from manager.orchestration.orchestrator.readiness import (
     trouble_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import creation_order, unreachable
+from manager.orchestration.orchestrator.slots import unreachable
 from manager.orchestration.orchestrator.spec_journal import entries_of
 from manager.orchestration.scheduler.port_nodes import stays_for_ports
 from manager.pauses import CRON_JOBS
@@ -24,6 +24,7 @@ from manager.serving import count_tasks, is_down, is_unhealthy
 from manager.view import (
     View,
     contact_address_of,
+    creation_order,
     has_mesh,
     is_stopped,
     public_addresses_of,

@@ -11,10 +11,9 @@ from manager.ingress.floating_ip.service import (
     is_restored,
 )
 from manager.ingress.traefik_service import is_chosen
-from manager.orchestration.orchestrator.slots import creation_order
 from manager.pauses import FLOATING_IP
 from manager.serving import is_down
-from manager.view import View, floating_ip_of
+from manager.view import View, creation_order, floating_ip_of
 from shoal.model.capabilities import Capability
 from shoal.model.ids import NodeID
 from shoal.model.ingress.floating_ip import (

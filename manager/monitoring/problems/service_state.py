@@ -16,9 +16,9 @@ from manager.orchestration.orchestrator.readiness import (
     readiness_of,
     update_state,
 )
-from manager.orchestration.orchestrator.slots import by_slot, creation_order, ended_by_itself
+from manager.orchestration.orchestrator.slots import by_slot, ended_by_itself
 from manager.serving import gets_requests, is_unhealthy, is_wanted_and_running
-from manager.view import View
+from manager.view import View, creation_order
 from shoal.model.objects import Service, Task
 from shoal.model.states import TaskState, UpdateState
 from shoal.model.stored_causes import EXITS, HEALTH_FAILURES, Why, parse_cause

@@ -27,7 +27,6 @@ from manager.orchestration.orchestrator.new_tasks import (
 )
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
-    creation_order,
     ended_by_itself,
     ended_with_owner,
     is_finished,
@@ -42,7 +41,7 @@ from manager.serving import kept_predecessor
 from manager.sidecars import why_owner_is_gone
 from manager.start_failures import is_blamed_on_node, start_error
 from manager.stop_times import stop_limit
-from manager.view import View, has_claimed_anonymous_volume
+from manager.view import View, creation_order, has_claimed_anonymous_volume
 from manager.volume_writers import former_writer, inherits_data
 from shoal.model.changes import NOTHING, Change, Decision, Group, Update
 from shoal.model.defaults import moves_start_first, restart_rule

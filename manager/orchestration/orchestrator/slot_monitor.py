@@ -9,14 +9,13 @@ from manager.orchestration.orchestrator.clock_skew import is_in_future
 from manager.orchestration.orchestrator.slots import (
     SlotKey,
     awaits_reboot,
-    creation_order,
     ended_by_itself,
     slot_key_of,
 )
 from manager.serving import awaits_successor, is_unhealthy
 from manager.start_failures import is_blamed_on_node
 from manager.stop_times import stop_time
-from manager.view import View
+from manager.view import View, creation_order
 from manager.volume_writers import awaits_grace_period
 from shoal.model.defaults import UpdateRule
 from shoal.model.ids import TaskID

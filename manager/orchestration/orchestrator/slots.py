@@ -10,7 +10,7 @@ import msgspec
 
 from manager.orchestration.orchestrator import waivers
 from manager.orchestration.orchestrator.sidecar_pairs import why_it_follows_owner
-from manager.view import View
+from manager.view import View, creation_order
 from shoal.model.constraints import without_constraints
 from shoal.model.defaults import endpoint_of, restart_rule
 from shoal.model.errors import InvalidArgument
@@ -42,11 +42,6 @@ def by_slot(tasks: Iterable[Task]) -> dict[SlotKey, list[Task]]:
         if len(found) > 1:
             found.sort(key=creation_order)
     return dict(sorted(tasks_by_slot.items()))
-
-
-def creation_order(task: Task) -> tuple[object, str]:
-    """Sort key: the oldest task first."""
-    return (task.created_at, task.id)
 
 
 def ended_by_itself(task: Task) -> bool:

@@ -13,14 +13,10 @@ from manager.orchestration.orchestrator.sidecar_pairs import (
     is_kept_for_owner,
     is_kept_for_sidecars,
 )
-from manager.orchestration.orchestrator.slots import (
-    creation_order,
-    slot_key_of,
-    unreachable,
-    why_it_must_leave,
-)
+from manager.orchestration.orchestrator.slots import slot_key_of, unreachable, why_it_must_leave
 from manager.orchestration.orchestrator.update_rules import starts_first
 from manager.serving import kept_predecessor, stands_by
+from manager.view import creation_order
 from shoal.model.ids import TaskID
 from shoal.model.objects import Task
 from shoal.model.states import TaskState

@@ -10,7 +10,7 @@ from manager.orchestration.scheduler.volume_claims import (
     is_abandoned,
     meets_constraints,
 )
-from manager.view import View
+from manager.view import View, creation_order
 from manager.volume_writers import has_started
 from shoal.model.apps.placement import AppPlacement, NodeGroup, PathRule, PathUse
 from shoal.model.apps.versions import AppVersion
@@ -73,7 +73,7 @@ def _followed_pin(view: View, name: str, rule: PathRule) -> PathRule:
         for task in view.tasks_of_service(service.id)
         if has_started(task) and rule.path in host_paths(task.service_spec)
     ]
-    newest = max(started, key=lambda task: (task.created_at, task.id), default=None)
+    newest = max(started, key=creation_order, default=None)
     node = view.node(newest.node_id) if newest is not None and newest.node_id else None
     if node is None or pinned not in (None, node.id):
         return rule

@@ -14,7 +14,7 @@ from manager.orchestration.scheduler.sidecars import SidecarPlacement
 from manager.orchestration.scheduler.volume_hosts import VolumeHosts, has_local_data
 from manager.orchestration.scheduler.volume_nodes import details_of
 from manager.sidecars import linked_services
-from manager.view import View, is_shutting_down
+from manager.view import View, creation_order, is_shutting_down
 from shoal.model.apps.lifecycle import is_temporary
 from shoal.model.apps.versions import app_of
 from shoal.model.defaults import is_rebalanced, mounts_in, moves_start_first
@@ -73,7 +73,7 @@ def is_being_released(view: View, service: Service) -> bool:
 
 
 def oldest_first(view: View, service: Service) -> list[Task]:
-    return sorted(view.tasks_of_service(service.id), key=lambda t: (t.created_at, t.id))
+    return sorted(view.tasks_of_service(service.id), key=creation_order)
 
 
 def failed_nodes(view: View, service: Service) -> set[NodeID]:

@@ -101,12 +101,7 @@ def with_placement(
         paths.append(PathLine(short_name(member.spec), need.path, text, plural, is_new))
     if refusals:
         raise InvalidArgument.listing(refusals)
-    for member in members:
-        known = api_sockets(member.before.spec) if member.before is not None else ()
-        for path in dict.fromkeys(api_sockets(member.spec)):
-            text = f"{path} becomes Shoal's API socket"
-            paths.append(PathLine(short_name(member.spec), path, text, text, path not in known))
-    news, details = merged_lines(paths)
+    news, details = merged_lines((*paths, *_socket_lines(members)))
     notices += news
     changes = _changes(view, app, _all_rules(view, app, members, rules), _groups(nodes), now)
     is_news = any(step.action in (Action.CREATE, Action.RECREATE) for step in plan.services)
@@ -124,6 +119,14 @@ def with_placement(
         details=(*plan.details, *details),
         warnings=(*plan.warnings, *crowding_warnings(needs), *share_warnings(view, needs)),
     )
+
+
+def _socket_lines(members: Sequence[Member]) -> Iterator[PathLine]:
+    for member in members:
+        known = api_sockets(member.before.spec) if member.before is not None else ()
+        for path in dict.fromkeys(api_sockets(member.spec)):
+            text = f"{path} becomes Shoal's API socket"
+            yield PathLine(short_name(member.spec), path, text, text, path not in known)
 
 
 def _with_members(plan: DeployPlan, reports: Sequence[MemberReport]) -> DeployPlan:
