@@ -46,10 +46,13 @@ _LOG_FILE_OPTIONS = ("syslog-tls-ca-cert", "syslog-tls-cert", "syslog-tls-key")
 
 
 class NeedsRights(PermissionDenied):
-    """A refusal for a `reason`, which a user with other `rights` would not get."""
+    """A refusal for a `reason`, which a user with other `rights` would not get.
 
-    def __init__(self, reason: str, rights: str) -> None:
-        super().__init__(f"{reason}: that needs {rights}")
+    Code that rewords an error makes one of the same class from a message alone.
+    """
+
+    def __init__(self, reason: str, rights: str = "") -> None:
+        super().__init__(f"{reason}: that needs {rights}" if rights else reason)
         self.reason = reason
 
 
