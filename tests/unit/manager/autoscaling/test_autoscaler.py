@@ -201,10 +201,7 @@ async def test_replicas_stay_within_the_limit_per_node(cluster):
 async def test_tasks_that_overload_kills_before_they_are_warm_still_scale_up(cluster):
     async with scaled(cluster, 0.1) as load:
         for _ in range(3):
-            now, error = (
-                cluster.manager.clock.now(),
-                "task: non-zero exit (137): unhealthy container",
-            )
+            now, error = cluster.manager.clock.now(), "dockerexec: unhealthy container"
             killed = encode(TaskStatus(state=TaskState.FAILED, timestamp=now, err=error))
             puts = [Put(status_key(task).encode(), killed) for task in cluster.running("web")]
             await cluster.manager.kv.txn((), puts)
