@@ -229,7 +229,7 @@ def _rows_by_start() -> dict[str, list[tuple[Why, str]]]:
 
 def _parse(text: str, depth: int) -> StoredCause:
     rows = _rows_by_start()  # those that begin with a value come last
-    for kind, head in (*rows.get(text[:_START], ()), *rows[""]) if depth else ():
+    for kind, head in rows.get(text[:_START], []) + rows[""] if depth else []:
         if text.startswith(head) and (values := _values(kind, text[len(head) :])) is not None:
             subject = values.get("subject", "").replace(_SPACE, " ")
             detail = values.get("detail", "").replace(_SPACE, " ")
