@@ -2,8 +2,8 @@
 
 Only argparse is imported until the subcommand is known, so `shoal --help` is fast and `shoal
 host` forks its children from a process without the client libraries. A subcommand's module
-defines `add_arguments(parser)`, `run(arguments) -> int` and optionally
-`with_implied_command(words)`.
+defines `add_arguments(parser)`, which sets the `action` to run (`shoal.cli.subcommands`). It
+may define `run(arguments) -> int`, which is called instead, and `with_implied_command(words)`.
 """
 
 import argparse
@@ -189,7 +189,7 @@ def main(argv: Sequence[str] | None = None) -> int:
         if "command" not in arguments:
             parser.error(f"unexpected argument after --: {theirs[0]}")
         arguments.command = [*arguments.command, *theirs]
-    return _run(module.run, arguments)
+    return _run(getattr(module, "run", None) or arguments.action, arguments)
 
 
 def _split_leading(words: list[str]) -> tuple[list[str], list[str]]:

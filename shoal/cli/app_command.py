@@ -25,8 +25,3 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         module.add_commands(commands)
     add_app_argument(parser)
     add_connection_arguments(parser)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    status: int = arguments.action(arguments)
-    return status

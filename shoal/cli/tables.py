@@ -1,9 +1,20 @@
-"""Prints tables like the docker CLI: one line per row, suitable for `awk`."""
+"""Prints JSON, or tables like the docker CLI: one line per row, suitable for `awk`."""
 
+import argparse
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
+import msgspec
+
 from shoal.common.error_text import printable
+
+
+def add_json_argument(parser: argparse.ArgumentParser, text: str = "print JSON") -> None:
+    parser.add_argument("--json", action="store_true", help=text)
+
+
+def print_json(value: object) -> None:
+    print(msgspec.json.encode(value).decode(), flush=True)
 
 
 def local_time(time: datetime) -> str:

@@ -7,15 +7,15 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryFile
 
-import msgspec
 from yarl import URL
 
 from shoal.cli.access import oidc
 from shoal.cli.access.tokens import list_tokens
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.secret_input import read_secret
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import add_subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.pki.certificates import new_csr_pem, new_key_pem
 from shoal.model.access import api
 from shoal.model.api.shoal_routes import ACCESS_STATUS, USER_ADD, USER_REMOVE, USER_UPDATE
@@ -25,13 +25,13 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     parser.set_defaults(secret_kind="")
-    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    commands = add_subcommands(parser)
     add = commands.add_parser("add", help="add a user, with a certificate or a password")
     update = commands.add_parser("update", help="change a user's role, apps or credentials")
     for command in (add, update):
         _add_user_arguments(command)
     listing = commands.add_parser("ls", help="list the users")
-    listing.add_argument("--json", action="store_true", help="print JSON")
+    add_json_argument(listing)
     remove = commands.add_parser("rm", help="remove users and end their sessions immediately")
     remove.add_argument("names", metavar="NAME", nargs="+")
     root = commands.add_parser("ca", help="print the CA that signs the dashboard's certificate")
@@ -41,8 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     oidc.add_arguments(provider)
     actions = {add: _add, update: _update, listing: _list, remove: _remove, root: _print_ca}
     for command, action in (*actions.items(), (provider, oidc.configure)):
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+        set_action(command, action, prepare=_read_secret)
 
 
 def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
@@ -93,11 +92,9 @@ def _add_user_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run(arguments: argparse.Namespace) -> int:
-    """Run the subcommand, prompting for a secret first so that Ctrl-C works."""
+def _read_secret(arguments: argparse.Namespace) -> None:
     kind = arguments.secret_kind
     arguments.secret = read_secret(kind, confirm=kind == "password") if kind else ""
-    return run_with_client(arguments, arguments.action)
 
 
 async def _add(client: Client, arguments: argparse.Namespace) -> int:
@@ -183,7 +180,7 @@ def _write(file: Path, content: bytes) -> Path:
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     users = (await client.get(ACCESS_STATUS.path(), api.AccessStatus)).users
     if arguments.json:
-        print(msgspec.json.encode(users).decode())
+        print_json(users)
         return 0
     rows = [
         (

@@ -15,6 +15,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import write_rest
 from shoal.cli.client.relay import RemoteConnection, tcp_relay
+from shoal.cli.tables import add_json_argument, print_json
 from shoal.model.access import api
 from shoal.model.api.shoal_routes import DASHBOARD_DISABLE, DASHBOARD_ENABLE, DASHBOARD_TUNNEL
 from shoal.model.errors import ClusterError, InvalidArgument
@@ -51,7 +52,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="with ssh://, print the manager's URL instead of tunnelling",
     )
-    add("--json", action="store_true", help="print JSON; implies --no-open")
+    add_json_argument(parser, "print JSON; implies --no-open")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -120,7 +121,7 @@ def _show(invitation: api.Invitation, host: str, port: int, flags: argparse.Name
     url = f"{URL.build(scheme='https', host=host, port=port)}/#/login?code={invitation.code}"
     if flags.json:
         shown = {"url": url, **msgspec.structs.asdict(invitation)}
-        print(msgspec.json.encode(shown).decode(), flush=True)
+        print_json(shown)
         return
     print(
         f"This sign-in link works once and expires in {api.CODE_MINUTES} minutes:\n\n  {url}\n"

@@ -3,14 +3,12 @@
 import argparse
 import sys
 
-import msgspec
-
 from shoal.cli.apps.app_selection import APP_VARIABLE, selected_app
 from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.subcommands import add_subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.subcommands import add_subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.model.access.api import Role
 from shoal.model.access.token_format import TOKEN_VARIABLE
@@ -48,16 +46,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     listing = commands.add_parser("ls", help="list the tokens, without their values")
     for command in (create, listing):
-        command.add_argument("--json", action="store_true", help="print JSON")
+        add_json_argument(command)
     remove = commands.add_parser("rm", help="revoke tokens, and end their connections")
     remove.add_argument("names", metavar="NAME", nargs="+")
     for command, action in ((create, _create), (listing, _list), (remove, _remove)):
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, arguments.action)
+        set_action(command, action)
 
 
 async def list_tokens(client: Client) -> list[TokenStatus]:
@@ -94,14 +87,17 @@ async def _create(client: Client, arguments: argparse.Namespace) -> int:
         " shown again.",
         file=sys.stderr,
     )
-    print(msgspec.json.encode(token).decode() if arguments.json else token.token)
+    if arguments.json:
+        print_json(token)
+    else:
+        print(token.token)
     return 0
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     tokens = await list_tokens(client)
     if arguments.json:
-        print(msgspec.json.encode(tokens).decode())
+        print_json(tokens)
         return 0
     rows = [
         (t.name, t.role, ",".join(t.apps), f"{t.created:%Y-%m-%d}", _expiry(t), t.created_by)

@@ -6,10 +6,10 @@ import sys
 import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.ingress.certificates import read_pem_files
 from shoal.cli.secret_input import read_secret
-from shoal.cli.tables import local_time, print_table
+from shoal.cli.subcommands import add_command, set_action
+from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
 from shoal.model.api.alerts import (
     AlertsStatus,
     ChannelKind,
@@ -42,36 +42,27 @@ _MATCH = "an alert ID, a service, a node, a problem kind, or all"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    add_connection_arguments(parser)
-    parser.set_defaults(action=_list)
+    set_action(parser, _list)
     commands = parser.add_subparsers(metavar="COMMAND")
-
-    def command(name: str, action: object, text: str, *aliases: str) -> argparse.ArgumentParser:
-        made = commands.add_parser(name, aliases=aliases, help=text, description=text)
-        add_connection_arguments(made)
-        made.set_defaults(action=action)
-        return made
-
-    for list_parser in (
-        parser,
-        command("ls", _list, "list alerts, silences and channels", "list"),
-    ):
+    text = "list alerts, silences and channels"
+    listing = add_command(commands, "ls", text, _list, aliases=["list"])
+    for list_parser in (parser, listing):
         list_parser.add_argument(
             "-a", "--all", action="store_true", help="include resolved alerts"
         )
-        list_parser.add_argument("--json", action="store_true", help="print JSON")
-    _add_channel_arguments(command("add", _add, "add or replace a channel"))
-    command("rm", _remove, "remove a channel").add_argument("name", metavar="NAME")
-    test = command("test", _test, "send a test message to channels")
+        add_json_argument(list_parser)
+    _add_channel_arguments(add_command(commands, "add", "add or replace a channel", _add))
+    remove = add_command(commands, "rm", "remove a channel", _remove)
+    remove.add_argument("name", metavar="NAME")
+    test = add_command(commands, "test", "send a test message to channels", _test)
     test.add_argument("names", metavar="NAME", nargs="*", help="default: all")
-    silence = command("silence", _silence, "suppress notifications temporarily")
+    silence = add_command(commands, "silence", "suppress notifications temporarily", _silence)
     silence.add_argument("match", metavar="WHAT", help=_MATCH)
     silence.add_argument("--for", dest="duration", default="1h", help="default: 1h")
     silence.add_argument("--comment", default="", help="the reason, shown to other users")
-    command("unsilence", _unsilence, "end a silence").add_argument(
-        "match", metavar="WHAT", help=_MATCH
-    )
-    settings = command("set", _set, "change or show the settings")
+    unsilence = add_command(commands, "unsilence", "end a silence", _unsilence)
+    unsilence.add_argument("match", metavar="WHAT", help=_MATCH)
+    settings = add_command(commands, "set", "change or show the settings", _set)
     for name, text in _SETTINGS.items():
         settings.add_argument(f"--{name}", metavar="DURATION", help=text)
     settings.add_argument(
@@ -110,16 +101,12 @@ def _add_channel_arguments(parser: argparse.ArgumentParser) -> None:
     add("--no-tls", action="store_true", help="email: disable TLS, even for authentication")
 
 
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, arguments.action)
-
-
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     status = await client.get(ALERT_STATUS.path(), AlertsStatus)
     if not status.current:
         print("shoal: there is no quorum: this is the last known state", file=sys.stderr)
     if arguments.json:
-        print(msgspec.json.encode(status).decode())
+        print_json(status)
         return 0
     rows = [
         (

@@ -1,14 +1,10 @@
 """`shoal abort`: removes a canary or preview; the old version keeps running."""
 
 import argparse
-from functools import partial
 
-from shoal.cli.apps.canary_decision import add_decision_arguments, decide
-from shoal.cli.client.command import run_with_client
+from shoal.cli.apps.canary_decision import add_decision_arguments
 from shoal.model.api.shoal_routes import CANARY_ABORT
 
-add_arguments = add_decision_arguments
 
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, partial(decide, CANARY_ABORT))
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    add_decision_arguments(parser, CANARY_ABORT)

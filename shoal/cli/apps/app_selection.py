@@ -34,6 +34,13 @@ def add_app_argument(parser: argparse.ArgumentParser, *, short: bool = True) -> 
     )
 
 
+def add_optional_app(
+    parser: argparse.ArgumentParser, text: str = "default: the selected app"
+) -> None:
+    """Add the positional argument APP."""
+    parser.add_argument("app", nargs="?", type=app_name, metavar="APP", help=text)
+
+
 def app_flag(arguments: argparse.Namespace) -> str:
     """Return the value of `--app`, or an empty string."""
     return str(vars(arguments).get("app_flag", ""))

@@ -1,10 +1,11 @@
 """What `shoal promote` and `shoal abort` share: their arguments and their request."""
 
 import argparse
+from functools import partial
 
 from msgspec.structs import replace
 
-from shoal.cli.apps.app_selection import add_app_argument, app_name
+from shoal.cli.apps.app_selection import add_app_argument, add_optional_app
 from shoal.cli.apps.canaries import FAILED_PHASES, require_canaries
 from shoal.cli.apps.display import open_display
 from shoal.cli.apps.history import version_number
@@ -12,7 +13,7 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_progress_mode_argument
 from shoal.cli.apps.targets import app_status, named_app
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments
+from shoal.cli.subcommands import set_action
 from shoal.model.api.apps import Verdict
 from shoal.model.api.canaries import CanaryDecision
 from shoal.model.api.route import Route
@@ -20,10 +21,8 @@ from shoal.model.api.shoal_routes import CANARY_PROMOTE
 from shoal.model.stored_causes import Why, parse_cause
 
 
-def add_decision_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
-    )
+def add_decision_arguments(parser: argparse.ArgumentParser, route: Route) -> None:
+    add_optional_app(parser)
     parser.add_argument(
         "--version",
         type=version_number,
@@ -32,7 +31,7 @@ def add_decision_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_progress_mode_argument(parser)
     add_app_argument(parser)
-    add_connection_arguments(parser)
+    set_action(parser, partial(decide, route))
 
 
 async def decide(route: Route, client: Client, arguments: argparse.Namespace) -> int:

@@ -27,8 +27,9 @@ from shoal.cli.apps.terminal import (
     window,
 )
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, first_error, run_with_client
+from shoal.cli.client.command import first_error
 from shoal.cli.client.follower import Follower
+from shoal.cli.subcommands import set_action
 from shoal.common.aio.polling import Pace
 from shoal.common.engine_http.log_lines import LineSplitter
 from shoal.model.api.app_lifecycle import LifecycleRequest
@@ -48,16 +49,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add_process_arguments(parser)
     add_app_argument(parser)
-    add_connection_arguments(parser)
+    set_action(parser, _execute, prepare=choose_tty)
     add("target", type=target_name, metavar="[APP/]SERVICE[.REPLICA]")
     add(
         "program", nargs=argparse.REMAINDER, metavar="COMMAND", help="default: sh"
     ).required = False
-
-
-def run(arguments: argparse.Namespace) -> int:
-    choose_tty(arguments)
-    return run_with_client(arguments, _execute)
 
 
 async def _execute(client: Client, arguments: argparse.Namespace) -> int:

@@ -2,14 +2,12 @@
 
 import argparse
 
-import msgspec
-
-from shoal.cli.apps.app_selection import add_app_argument, app_name
+from shoal.cli.apps.app_selection import add_app_argument, add_optional_app
 from shoal.cli.apps.listings import print_lag
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.model.api.apps import HistoryEntry
 from shoal.model.api.shoal_routes import APP_HISTORY
@@ -19,12 +17,10 @@ from shoal.model.formats.wording import ago
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
-    )
-    parser.add_argument("--json", action="store_true", help="print JSON, with times and images")
+    add_optional_app(parser)
+    add_json_argument(parser, "print JSON, with times and images")
     add_app_argument(parser)
-    add_connection_arguments(parser)
+    set_action(parser, _list_versions)
 
 
 def version_number(text: str) -> int:
@@ -35,15 +31,11 @@ def version_number(text: str) -> int:
     return number
 
 
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _list_versions)
-
-
 async def _list_versions(client: Client, arguments: argparse.Namespace) -> int:
     app = await named_app(client, arguments, arguments.app)
     entries = await client.get(APP_HISTORY.path(app=app), list[HistoryEntry])
     if arguments.json:
-        print(msgspec.json.encode(entries).decode())
+        print_json(entries)
         return 0
     now = SystemClock().now()
     print_table(

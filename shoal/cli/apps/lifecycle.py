@@ -9,8 +9,7 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
 from shoal.cli.apps.targets import find_target, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api.app_lifecycle import LifecycleRequest
 from shoal.model.api.apps import Verdict
 from shoal.model.api.route import Route
@@ -26,7 +25,7 @@ _COMMANDS = (
 
 def add_commands(commands: Subcommands) -> None:
     for name, route, title, meaning in _COMMANDS:
-        parser = commands.add_parser(name, help=meaning, description=meaning)
+        parser = add_command(commands, name, meaning)
         parser.add_argument(
             "targets",
             nargs="*",
@@ -36,8 +35,7 @@ def add_commands(commands: Subcommands) -> None:
         )
         add_app_argument(parser)
         add_progress_arguments(parser)
-        add_connection_arguments(parser)
-        parser.set_defaults(action=partial(run_with_client, verb=partial(_main, route, title)))
+        set_action(parser, partial(_main, route, title))
 
 
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:

@@ -9,7 +9,7 @@ from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.targets import find_target, qualified_name, target_name
 from shoal.cli.browser import open_in_browser
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import set_action
 from shoal.common.error_text import printable
 from shoal.model.api.apps import ServiceStatus
 from shoal.model.errors import FailedPrecondition
@@ -29,11 +29,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument("--no-open", action="store_true", help="only print the URL")
     add_app_argument(parser)
-    add_connection_arguments(parser)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _open)
+    set_action(parser, _open)
 
 
 async def _open(client: Client, arguments: argparse.Namespace) -> int:

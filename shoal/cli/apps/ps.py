@@ -2,8 +2,6 @@
 
 import argparse
 
-import msgspec
-
 from shoal.cli.apps.app_selection import add_app_argument, app_flag
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
@@ -11,9 +9,8 @@ from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import find_target, list_replicas, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.subcommands import Subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
@@ -24,9 +21,7 @@ from shoal.model.formats.wording import ago
 
 def add_commands(commands: Subcommands) -> None:
     meaning = "list apps and review apps, like `shoal ps`"
-    parser = commands.add_parser("ls", help=meaning, description=meaning)
-    add_arguments(parser)
-    parser.set_defaults(action=run)
+    add_arguments(add_command(commands, "ls", meaning))
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -37,17 +32,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         action="store_true",
         help="include exited tasks and apps without services",
     )
-    parser.add_argument(
-        "--json", action="store_true", help="print the apps or services as JSON"
-    )
+    add_json_argument(parser, "print the apps or services as JSON")
     add_app_argument(parser, short=False)
-    add_connection_arguments(parser)
+    set_action(parser, _show)
 
 
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(
-        arguments, _show_app if arguments.target or app_flag(arguments) else _list_apps
-    )
+async def _show(client: Client, arguments: argparse.Namespace) -> int:
+    show = _show_app if arguments.target or app_flag(arguments) else _list_apps
+    return await show(client, arguments)
 
 
 async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
@@ -55,7 +47,7 @@ async def _list_apps(client: Client, arguments: argparse.Namespace) -> int:
         APP_LIST.path(), list[AppStatus], query={"all": str(int(arguments.all))}
     )
     if arguments.json:
-        print(msgspec.json.encode(apps).decode())
+        print_json(apps)
     else:
         print_apps(apps, _states)
     return 0
@@ -70,7 +62,7 @@ async def _show_app(client: Client, arguments: argparse.Namespace) -> int:
     name = await qualified_name(client, arguments, arguments.target)
     target = await find_target(client, name)
     if arguments.json:
-        print(msgspec.json.encode(target.services).decode())
+        print_json(target.services)
         return 0
     replicas, now = await list_replicas(client, target), SystemClock().now()
     print_services(target.services)

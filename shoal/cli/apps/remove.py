@@ -8,9 +8,8 @@ from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.targets import named_app, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppRemoval
 from shoal.model.api.shoal_routes import APP_PLAN_REMOVAL, APP_REMOVE
@@ -20,9 +19,7 @@ from shoal.model.formats.wording import counted
 
 def add_commands(commands: Subcommands) -> None:
     meaning = "remove an app and its history; keeps its volumes unless --volumes"
-    parser = commands.add_parser("rm", help=meaning, description=meaning)
-    add_arguments(parser)
-    parser.set_defaults(action=run)
+    add_arguments(add_command(commands, "rm", meaning))
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -41,11 +38,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_app_argument(parser)
     add_yes_argument(parser)
-    add_connection_arguments(parser)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _remove)
+    set_action(parser, _remove)
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:

@@ -5,8 +5,8 @@ import re
 
 from shoal.cli.apps.app_selection import (
     add_app_argument,
+    add_optional_app,
     app_flag,
-    app_name,
     current_app,
     list_apps,
 )
@@ -17,15 +17,13 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import set_action
 from shoal.model.api.apps import HistoryEntry, RollbackRequest, Verdict
 from shoal.model.api.shoal_routes import APP_HISTORY
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
-    )
+    add_optional_app(parser)
     parser.add_argument(
         "version",
         nargs="?",
@@ -36,11 +34,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_rollout_arguments(parser)
     add_app_argument(parser)
-    add_connection_arguments(parser)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _main)
+    set_action(parser, _main)
 
 
 async def _main(client: Client, arguments: argparse.Namespace) -> int:

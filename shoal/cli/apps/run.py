@@ -13,8 +13,8 @@ from shoal.cli.apps.app_selection import add_app_argument
 from shoal.cli.apps.targets import find_service, target_name
 from shoal.cli.apps.terminal import add_process_arguments, choose_tty, copy_streams, variables
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.json_lines import json_lines
+from shoal.cli.subcommands import set_action
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.app_lifecycle import RunEvent, RunRequest
@@ -41,7 +41,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--no-volumes", action="store_true", help="do not mount the service's data")
     add("--rm", action="store_true", help=argparse.SUPPRESS)  # Compose's flag; always the case
     add_app_argument(parser)
-    add_connection_arguments(parser)
+    set_action(parser, _run, prepare=choose_tty)
     add("target", type=target_name, metavar="SERVICE")
     add(
         "program",
@@ -49,11 +49,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="COMMAND",
         help="default: the service's command",
     ).required = False
-
-
-def run(arguments: argparse.Namespace) -> int:
-    choose_tty(arguments)
-    return run_with_client(arguments, _run)
 
 
 async def _run(client: Client, arguments: argparse.Namespace) -> int:

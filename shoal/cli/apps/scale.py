@@ -8,7 +8,7 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_service, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import set_action
 from shoal.model.api.app_lifecycle import ScaleRequest
 from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import APP_SCALE
@@ -28,7 +28,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_app_argument(parser)
     add_rollout_arguments(parser)
-    add_connection_arguments(parser)
+    set_action(parser, _scale)
 
 
 def _count(text: str) -> tuple[str, int | None]:
@@ -42,10 +42,6 @@ def _count(text: str) -> tuple[str, int | None]:
             f"{text!r} is not a service and a number of replicas, such as web=3 or web=auto"
         )
     return target_name(name), count
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _scale)
 
 
 async def _scale(client: Client, arguments: argparse.Namespace) -> int:

@@ -3,8 +3,6 @@
 import argparse
 from collections.abc import Sequence
 
-import msgspec
-
 from shoal.cli.apps.app_selection import add_app_argument, app_flag, current_app
 from shoal.cli.apps.canaries import print_running_canaries, short_state
 from shoal.cli.apps.last_rollout import print_last_rollout
@@ -12,7 +10,8 @@ from shoal.cli.apps.listings import print_apps, print_services, with_lag
 from shoal.cli.apps.scaling_report import print_scaling
 from shoal.cli.apps.targets import app_status, qualified_name, target_name
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.subcommands import set_action
+from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus
 from shoal.model.api.node_dependencies import NodeDependency
@@ -45,13 +44,9 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="APP",
         help="like --app: report only on this app",
     )
-    parser.add_argument("--json", action="store_true", help="print one JSON object")
+    add_json_argument(parser, "print one JSON object")
     add_app_argument(parser)
-    add_connection_arguments(parser)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _show)
+    set_action(parser, _show)
 
 
 async def _show(client: Client, arguments: argparse.Namespace) -> int:
@@ -71,7 +66,7 @@ async def _show(client: Client, arguments: argparse.Namespace) -> int:
         node_dependencies=await _node_dependencies(client, apps) if has_quorum else None,
     )
     if arguments.json:
-        print(msgspec.json.encode(status).decode())
+        print_json(status)
         return int(status.down)
     print_problems(problems, apps)
     if has_quorum:

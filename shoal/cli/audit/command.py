@@ -4,11 +4,9 @@ import argparse
 import sys
 from datetime import datetime
 
-import msgspec
-
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.tables import local_time, print_table
+from shoal.cli.tables import add_json_argument, local_time, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import AUDIT_LOG, HOST_AUDIT_LOG, TIMELINE
 from shoal.model.audit import KEPT_ENTRIES, Entries, Entry, Selection
@@ -34,7 +32,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add(
         "--timeline", action="store_true", help="show deploys, crashes and node changes instead"
     )
-    add("--json", action="store_true", help="print a line of JSON for each entry")
+    add_json_argument(parser, "print a line of JSON for each entry")
 
 
 def run(arguments: argparse.Namespace) -> int:
@@ -59,7 +57,7 @@ async def _audit(client: Client, arguments: argparse.Namespace) -> int:
         found = await _gather(client, query)
     if arguments.json:
         for entry in reversed(found.entries):
-            print(msgspec.json.encode(entry).decode())
+            print_json(entry)
     else:
         print_table(
             ("TIME", "USER", "ACTION", "NAME", "NODE", "DETAIL"),

@@ -2,9 +2,12 @@
 
 import argparse
 
-import msgspec
-
-from shoal.cli.apps.app_selection import add_app_argument, app_flag, app_name, selected_app
+from shoal.cli.apps.app_selection import (
+    add_app_argument,
+    add_optional_app,
+    app_flag,
+    selected_app,
+)
 from shoal.cli.backup import files
 from shoal.cli.backup.volume_status import (
     check_definitions,
@@ -17,9 +20,8 @@ from shoal.cli.backup.volume_status import (
     wait_for_backups,
 )
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.subcommands import Subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import (
     APP_BACKUP_CREATE,
@@ -42,26 +44,23 @@ from shoal.model.formats.wording import utc_text
 
 def add_commands(commands: Subcommands) -> None:
     take = add_parser(commands, "backup", "back up an app's volumes and definition now")
+    set_action(take, _back_up)
     add_volume_argument(take)
     take.add_argument(
         "--fresh",
         action="store_true",
         help="also back up a new volume whose name has backups of earlier data",
     )
-    take.set_defaults(action=lambda arguments: run_with_client(arguments, _back_up))
     listing = add_parser(commands, "backups", "list the backups of an app's volumes")
-    listing.add_argument("--json", action="store_true", help="print JSON")
+    set_action(listing, _list, prepare=_read_source)
+    add_json_argument(listing)
     add_source_arguments(listing)
-    listing.set_defaults(action=_run_list)
 
 
 def add_parser(commands: Subcommands, name: str, meaning: str) -> argparse.ArgumentParser:
-    parser = commands.add_parser(name, help=meaning, description=meaning)
-    parser.add_argument(
-        "app", nargs="?", type=app_name, metavar="APP", help="default: the selected app"
-    )
+    parser = add_command(commands, name, meaning)
+    add_optional_app(parser)
     add_app_argument(parser)
-    add_connection_arguments(parser)
     return parser
 
 
@@ -93,7 +92,7 @@ def named_source(arguments: argparse.Namespace) -> BackupSource | None:
         if arguments.s3_endpoint or arguments.s3_region or arguments.s3_ca:
             raise InvalidArgument("the --s3-... flags need --from s3://BUCKET/PATH")
         return None
-    arguments.passphrase = files.ask_passphrase(is_new=False)
+    files.set_passphrase(arguments)
     destination, credentials = files.access_to(arguments.place, arguments)
     return BackupSource(destination=destination, credentials=credentials)
 
@@ -128,9 +127,8 @@ async def _back_up(client: Client, arguments: argparse.Namespace) -> int:
     return 0
 
 
-def _run_list(arguments: argparse.Namespace) -> int:
+def _read_source(arguments: argparse.Namespace) -> None:
     arguments.source = named_source(arguments)
-    return run_with_client(arguments, _list)
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
@@ -140,7 +138,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
         path = route.path(app=app)
         backups = await client.call(route.method, path, list[AppBackup], body=arguments.source)
     if arguments.json:
-        print(msgspec.json.encode(backups).decode())
+        print_json(backups)
         return 0
     if backups:
         print_table(("ID", "TAKEN", "REASON", "SIZE", "VOLUMES"), map(_row, backups))

@@ -18,7 +18,7 @@ from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, prin
 from shoal.cli.backup.restore_time import parse_time
 from shoal.cli.backup.volume_status import needing_volume_backups
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.command import run_with_client
+from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument
 from shoal.cli.subcommands import Subcommands
 from shoal.common.clock import SystemClock
@@ -41,6 +41,7 @@ from shoal.model.errors import FailedPrecondition, InvalidArgument, NotFound
 
 def add_commands(commands: Subcommands) -> None:
     parser = add_parser(commands, "restore", "restore an app's volumes, or the whole app")
+    add_connection_arguments(parser)
     which = parser.add_mutually_exclusive_group()
     which.add_argument(
         "--at",

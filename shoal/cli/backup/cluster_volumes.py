@@ -5,8 +5,6 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
-import msgspec
-
 from shoal.cli.apps.app_selection import (
     add_app_argument,
     app_flag,
@@ -18,11 +16,10 @@ from shoal.cli.apps.targets import volume_name
 from shoal.cli.backup import replicated_volumes
 from shoal.cli.backup.host_volume import ON_A_MANAGER, HostVolume, find_volume, is_manager
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.version_check import check_version
 from shoal.cli.confirmation import add_yes_argument, confirm_deletion
-from shoal.cli.subcommands import Subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import NODE_DOWN, Inventory, InventoryItem
 from shoal.model.api.replicated_volumes import (
@@ -52,9 +49,9 @@ def add_commands(commands: Subcommands) -> None:
     listing.add_argument(
         "--no-size", action="store_true", help="do not measure the volumes, which takes time"
     )
-    listing.add_argument("--json", action="store_true", help="print JSON")
+    add_json_argument(listing)
     meaning = "delete volumes and their data, even if a stopped service claims them"
-    remove = commands.add_parser("rm", help=meaning, description=meaning)
+    remove = add_command(commands, "rm", meaning)
     remove.add_argument("volumes", metavar="VOLUME", nargs="+", help="such as shop/data")
     where = remove.add_mutually_exclusive_group()
     where.add_argument("--node", metavar="NODE", default="", help="the node that has the copy")
@@ -64,8 +61,7 @@ def add_commands(commands: Subcommands) -> None:
     add_app_argument(remove)
     add_yes_argument(remove)
     for command, action in ((listing, _list), (remove, _remove)):
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+        set_action(command, action, needs_manager=False)
 
 
 async def _inventory(client: Client, *, sizes: bool) -> Inventory:
@@ -86,7 +82,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     if arguments.app:
         volumes = await _volumes_of(client, arguments.app, volumes)
     if arguments.json:
-        print(msgspec.json.encode(volumes).decode())
+        print_json(volumes)
     elif any(volume.replication for volume in volumes):
         print_table((*_HEADINGS, "COPIES"), ((*_row(v), _copies_text(v)) for v in volumes))
     else:

@@ -19,6 +19,8 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import Follower, write_rest
 from shoal.cli.client.waiting import reminding
+from shoal.cli.subcommands import set_action
+from shoal.cli.tables import add_json_argument, print_json
 from shoal.model.api.schedule_changes import DEFAULT_KEEP
 from shoal.model.api.shoal_routes import (
     BACKUP_CREATE,
@@ -54,14 +56,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = {
         name: subparsers.add_parser(name, help=text) for name, text in _COMMANDS.items()
     }
-    actions = (_create, _verify, _schedule, _now, _status, _off)
-    for command, action in zip(commands.values(), actions, strict=True):
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+    set_action(commands["create"], _create, prepare=_prepare_create)
+    set_action(commands["verify"], _verify, prepare=files.set_passphrase, needs_manager=False)
+    for name, action in (("now", _now), ("status", _status), ("off", _off)):
+        set_action(commands[name], action)
     files.add_file_arguments(commands["create"])
     files.add_file_arguments(commands["verify"])
     places.add_choice_arguments(commands["verify"])
     schedule = commands["schedule"]
+    add_connection_arguments(schedule)
     schedule.add_argument(
         "cron", nargs="?", metavar="WHEN", help="such as '0 3 * * *' (UTC) or @hourly"
     )
@@ -81,19 +84,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     volume_schedule.add_arguments(schedule)
     schedule_change.add_arguments(schedule)
     files.add_s3_arguments(schedule)
-    schedule.set_defaults(usage_error=schedule.error)
-    commands["status"].add_argument("--json", action="store_true", help="print JSON")
+    schedule.set_defaults(action=_run_schedule, usage_error=schedule.error)
+    add_json_argument(commands["status"])
 
 
-def run(arguments: argparse.Namespace) -> int:
-    action = arguments.action
-    if action is _create:
-        _refuse_mistyped_command(arguments.file)
-    if action is _schedule:
-        return _run_schedule(arguments)
-    if action in (_create, _verify):
-        arguments.passphrase = files.ask_passphrase(is_new=action is _create)
-    return run_with_client(arguments, action, needs_manager=action is not _verify)
+def _prepare_create(arguments: argparse.Namespace) -> None:
+    _refuse_mistyped_command(arguments.file)
+    files.set_passphrase(arguments, is_new=True)
 
 
 def _run_schedule(arguments: argparse.Namespace) -> int:
@@ -105,7 +102,7 @@ def _run_schedule(arguments: argparse.Namespace) -> int:
     if arguments.drop_old_passphrases:
         if not is_kept or volume_schedule.is_asked(arguments):
             arguments.usage_error(f"{REVOKE_FLAG} cannot go with a change of the schedule")
-        arguments.passphrase = files.ask_passphrase(is_new=False)
+        files.set_passphrase(arguments)
         return run_with_client(arguments, schedule_change.revoke)
     if is_kept and volume_schedule.is_asked(arguments):
         return run_with_client(arguments, _select_volumes)
@@ -211,7 +208,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
     volumes = await volume_schedule.cluster_status(client)
     if not arguments.json:
         return _print(status, volumes)
-    print(msgspec.json.encode(msgspec.to_builtins(status) | {"Volumes": volumes}).decode())
+    print_json(msgspec.to_builtins(status) | {"Volumes": volumes})
     has_failed = status.overdue or status.paused or (status.images and status.images.error)
     return 1 if has_failed or (volumes and failing(volumes.volumes)) else 0
 

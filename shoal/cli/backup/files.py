@@ -40,6 +40,10 @@ def add_s3_arguments(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(flag, metavar=metavar, default="", type=str.strip, help=text)
 
 
+def set_passphrase(arguments: argparse.Namespace, *, is_new: bool = False) -> None:
+    arguments.passphrase = ask_passphrase(is_new=is_new)
+
+
 def ask_passphrase(*, is_new: bool) -> str:
     """Return the passphrase. Call it before the event loop runs, so that Ctrl-C works."""
     passphrase = os.environ.get(PASSPHRASE, "").rstrip("\r\n")

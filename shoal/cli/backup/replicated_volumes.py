@@ -16,10 +16,9 @@ from shoal.cli.backup.host_volume import (
     wait_for_reboots,
 )
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, set_action
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.api.replicated_volumes import (
@@ -60,8 +59,7 @@ def add_commands(commands: Subcommands) -> None:
     promote.add_argument("--node", required=True, help="the node that has the copy")
     add_yes_argument(promote)
     for command, action in ((replicate, _replicate), (promote, _promote)):
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+        set_action(command, action, needs_manager=False)
 
 
 async def list_replicated(client: Client) -> list[ReplicatedVolumeStatus]:

@@ -75,7 +75,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(arguments: argparse.Namespace) -> int:
-    arguments.passphrase = files.ask_passphrase(is_new=False)
+    files.set_passphrase(arguments)
     return run_with_client(arguments, _restore, needs_manager=False, uses_default_cluster=False)
 
 

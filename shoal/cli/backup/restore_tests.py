@@ -6,9 +6,8 @@ import sys
 from shoal.cli.backup.app_backups import add_parser, add_volume_argument, named_app
 from shoal.cli.backup.volume_status import STATUS_COMMAND, duration_text
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.command import run_with_client
 from shoal.cli.client.follower import Follower
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import APP_BACKUP_STATUS, APP_RESTORE_TEST
 from shoal.model.api.volume_backups import (
@@ -27,8 +26,8 @@ from shoal.model.formats.wording import counted, first_names
 def add_commands(commands: Subcommands) -> None:
     meaning = "restore an app's newest backups into scratch volumes, and check them"
     parser = add_parser(commands, "test-restore", meaning)
+    set_action(parser, _test)
     add_volume_argument(parser)
-    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _test))
 
 
 async def _test(client: Client, arguments: argparse.Namespace) -> int:

@@ -54,7 +54,7 @@ def read_passphrase(arguments: argparse.Namespace) -> int:
     if is_open and (status := run_with_client(arguments, _find_need)):
         return status
     if arguments.needs_passphrase:
-        arguments.passphrase = files.ask_passphrase(is_new=True)
+        files.set_passphrase(arguments, is_new=True)
     return 0
 
 

@@ -4,21 +4,19 @@ import argparse
 
 from shoal.cli.backup.host_volume import find_node
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import SHARE_FORGET
 
 
 def add_commands(commands: Subcommands) -> None:
     text = "stop waiting for a share that a node no longer mounts, and use its local disk"
-    parser = commands.add_parser("forget-share", help=text, description=text)
+    parser = add_command(commands, "forget-share", text)
     parser.add_argument("path", metavar="PATH", help="the share's mount point")
     parser.add_argument(
         "--node", metavar="NODE", default="", help="the node (default: the connected one)"
     )
-    add_connection_arguments(parser)
-    parser.set_defaults(action=_forget)
+    set_action(parser, _forget, needs_manager=False)
 
 
 async def _forget(client: Client, arguments: argparse.Namespace) -> int:

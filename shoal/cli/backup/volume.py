@@ -4,6 +4,7 @@ import argparse
 import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import partial
 from shlex import join
 
 from msgspec.structs import replace
@@ -21,9 +22,10 @@ from shoal.cli.backup.host_volume import (
     wait_for_reboots,
 )
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import Follower
 from shoal.cli.confirmation import add_yes_argument
+from shoal.cli.subcommands import add_subcommands, set_action
 from shoal.common.backup.encryption import encrypt
 from shoal.model.api.shoal_routes import (
     HOLD_COPY,
@@ -51,7 +53,7 @@ _COMMON_FLAGS = (
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
-    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    commands = add_subcommands(parser)
     cluster_volumes.add_commands(commands)
     backup = commands.add_parser("backup", help="back up a volume to an encrypted file")
     restore = commands.add_parser("restore", help="restore a volume from a backup file")
@@ -74,26 +76,22 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "--force", action="store_true", help="delete the files that the target already has"
         )
         add_yes_argument(command)
-    for command, action in ((backup, _backup), (restore, _restore), (move, _move)):
+    for command in (backup, restore, move):
         for flag, name, metavar, text in _COMMON_FLAGS:
             command.add_argument(flag, dest=name, metavar=metavar, default="", help=text)
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+    set_action(
+        backup, _backup, prepare=partial(files.set_passphrase, is_new=True), needs_manager=False
+    )
+    set_action(restore, _restore, prepare=files.set_passphrase, needs_manager=False)
+    set_action(move, _move, needs_manager=False)
     use = commands.add_parser(
         "use", help="switch services back to an outdated copy of their volumes"
     )
     use.add_argument("volumes", metavar="VOLUME", nargs="+", type=volume_name)
     use.add_argument("--node", metavar="NODE", default="", help="the node that has the copy")
-    add_connection_arguments(use)
-    use.set_defaults(action=_use)
+    set_action(use, _use, needs_manager=False)
     replicated_volumes.add_commands(commands)
     shares.add_commands(commands)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    if arguments.action in (_backup, _restore):
-        arguments.passphrase = files.ask_passphrase(is_new=arguments.action is _backup)
-    return run_with_client(arguments, arguments.action, needs_manager=False)
 
 
 async def _backup(client: Client, arguments: argparse.Namespace) -> int:

@@ -27,7 +27,7 @@ from shoal.cli.cluster.own_name import store_name
 from shoal.cli.cluster.recreation import RecreatedApps
 from shoal.cli.cluster.saved import add_name_argument, announce_default, name_for
 from shoal.cli.cluster.udp_probe import Probed, probe_udp
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition
 from shoal.model.formats.wording import counted
@@ -38,7 +38,7 @@ _LEADER_SECONDS = 120
 
 def add_commands(commands: Subcommands) -> None:
     text = "install Shoal on hosts over SSH, and form a cluster"
-    parser = commands.add_parser("create", help=text, description=text)
+    parser = add_command(commands, "create", text)
     add_name_argument(parser)
     parser.add_argument(
         "--managers",

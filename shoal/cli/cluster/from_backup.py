@@ -83,7 +83,7 @@ def prepare(arguments: argparse.Namespace) -> None:
             f"this machine has no {arguments.file}. If only the hosts have that directory, copy"
             " its newest .backup file here, and give that with --from and --host-dir DIR"
         )
-    arguments.passphrase = files.ask_passphrase(is_new=False)
+    files.set_passphrase(arguments)
 
 
 class Backup(Struct, frozen=True, kw_only=True):

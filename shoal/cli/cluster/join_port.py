@@ -3,8 +3,7 @@
 import argparse
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api import shoal_routes
 from shoal.model.api.mesh import JoinPort
 from shoal.model.mesh import MeshTopology
@@ -18,12 +17,11 @@ _CLOSED = "The join port is closed. Add hosts with `shoal node add USER@HOST`."
 
 def add_commands(commands: Subcommands) -> None:
     text = "let hosts outside the mesh join with `docker swarm join`, as from cloud-init"
-    parser = commands.add_parser("join-port", help=text, description=text)
+    parser = add_command(commands, "join-port", text)
     parser.add_argument(
         "change", nargs="?", choices=("open", "close"), help="default: print the current state"
     )
-    add_connection_arguments(parser)
-    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _join_port))
+    set_action(parser, _join_port)
 
 
 async def _join_port(client: Client, arguments: argparse.Namespace) -> int:

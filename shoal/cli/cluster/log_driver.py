@@ -5,11 +5,10 @@ import argparse
 import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.newer_routes import get_if_served
 from shoal.cli.cluster.nodes import list_nodes
 from shoal.cli.cluster.own_name import Swarm
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.docker_routes import SWARM_INSPECT
 from shoal.model.api.log_driver import LogDriverStatus
@@ -26,7 +25,7 @@ _DEFAULTS = {"syslog": {"syslog-format": "rfc5424micro"}}
 
 def add_commands(commands: Subcommands) -> None:
     text = "show or set the log driver of services that have none of their own"
-    parser = commands.add_parser("log-driver", help=text, description=text)
+    parser = add_command(commands, "log-driver", text)
     change = parser.add_mutually_exclusive_group()
     change.add_argument(
         "driver",
@@ -45,8 +44,7 @@ def add_commands(commands: Subcommands) -> None:
         metavar="KEY=VALUE",
         help="an option of DRIVER; can be repeated, and replaces all earlier options",
     )
-    add_connection_arguments(parser)
-    parser.set_defaults(action=lambda arguments: run_with_client(arguments, _log_driver))
+    set_action(parser, _log_driver)
 
 
 def _option(text: str) -> tuple[str, str]:

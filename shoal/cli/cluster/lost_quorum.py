@@ -30,7 +30,7 @@ from shoal.cli.cluster.nodes import inspect_node, wait_for_role
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.cluster.survivors import Plan
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.aio.concurrent import run_by_key
 from shoal.common.error_text import printable
 from shoal.model.api.docker_routes import SWARM_INIT, SWARM_SET_MANAGERS
@@ -68,7 +68,7 @@ class _Host(NamedTuple):
 
 def add_commands(commands: Subcommands) -> None:
     text = "continue with the managers that are left, if the quorum is lost for good"
-    parser = commands.add_parser("recover", help=text, description=text)
+    parser = add_command(commands, "recover", text)
     parser.add_argument(
         "hosts",
         nargs="*",

@@ -4,14 +4,12 @@ import argparse
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
 
 import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
-from shoal.cli.subcommands import Subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import Subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import monotonic
 from shoal.common.error_text import printable
 from shoal.model.api.live_state import ClusterRow, NodeRow, StateChange
@@ -46,15 +44,14 @@ def add_commands(commands: Subcommands) -> None:
     listing.add_argument(
         "--paths", action="store_true", help="list every pair's path, also in a large cluster"
     )
-    listing.add_argument("--json", action="store_true", help="print JSON, with every path")
-    add_connection_arguments(listing)
-    listing.set_defaults(action=partial(run_with_client, verb=_list))
+    add_json_argument(listing, "print JSON, with every path")
+    set_action(listing, _list)
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     overview = await read_overview(client)
     if arguments.json:
-        print(msgspec.json.encode(overview).decode())
+        print_json(overview)
     else:
         print_overview(overview, all_paths=arguments.paths)
     return 0

@@ -8,8 +8,6 @@ import sys
 from contextlib import AsyncExitStack
 from functools import partial
 
-import msgspec
-
 from shoal.cli.client.command import connect, run_command
 from shoal.cli.client.endpoint import ssh_endpoint
 from shoal.cli.client.host_info import HostInfo, host_info
@@ -23,7 +21,7 @@ from shoal.cli.client.saved_clusters import (
 from shoal.cli.client.selection import CLUSTER_VARIABLE
 from shoal.cli.cluster.own_name import store_name
 from shoal.cli.subcommands import Subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.errors import AlreadyExists, FailedPrecondition, InvalidArgument
 from shoal.model.spec.cluster import NAME_LABEL
@@ -33,7 +31,7 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,62}")
 
 def add_commands(commands: Subcommands) -> None:
     listing = commands.add_parser("ls", help="list the saved clusters")
-    listing.add_argument("--json", action="store_true", help="print JSON")
+    add_json_argument(listing)
     listing.set_defaults(action=_list)
     use = commands.add_parser("use", help="choose the default cluster of shoal")
     choice = use.add_mutually_exclusive_group(required=True)
@@ -115,7 +113,7 @@ def _list(arguments: argparse.Namespace) -> int:
             }
             for cluster in saved.clusters
         ]
-        print(msgspec.json.encode(listed).decode())
+        print_json(listed)
         return 0
     rows = (
         (

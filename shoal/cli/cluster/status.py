@@ -2,16 +2,13 @@
 
 import argparse
 import os
-from functools import partial
-
-import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.cluster.node_listing import NodeOverview, print_overview, read_overview
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json
 from shoal.common.error_text import printable
 from shoal.model.formats.wording import counted
 from shoal.model.states import NodeState
@@ -19,15 +16,14 @@ from shoal.model.states import NodeState
 
 def add_commands(commands: Subcommands) -> None:
     parser = commands.add_parser("status", help="show the quorum, nodes, paths and problems")
-    parser.add_argument("--json", action="store_true", help="print JSON")
-    add_connection_arguments(parser)
-    parser.set_defaults(action=partial(run_with_client, verb=_status))
+    add_json_argument(parser)
+    set_action(parser, _status)
 
 
 async def _status(client: Client, arguments: argparse.Namespace) -> int:
     overview = await read_overview(client)
     if arguments.json:
-        print(msgspec.json.encode(overview).decode())
+        print_json(overview)
         return 0
     key = (await swarm_state(client)).cluster.key or overview.cluster.id
     saved = SavedClusters.load(os.environ).of_cluster_id(key)

@@ -5,9 +5,8 @@ import sys
 from contextlib import suppress
 
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.error_text import printable
 from shoal.model.api.shoal_routes import TAKE_OVER, TAKE_OVER_STATUS
 from shoal.model.errors import FailedPrecondition
@@ -18,10 +17,9 @@ _RISK = "Take over only if the old cluster is gone for good, or both will do thi
 
 def add_commands(commands: Subcommands) -> None:
     text = "start the backups and cron jobs of a cluster that was created from a backup"
-    parser = commands.add_parser("take-over", help=text, description=text)
+    parser = add_command(commands, "take-over", text)
     add_yes_argument(parser)
-    add_connection_arguments(parser)
-    parser.set_defaults(action=lambda arguments: run_with_client(arguments, run))
+    set_action(parser, run)
 
 
 async def take_over(client: Client) -> None:

@@ -48,7 +48,7 @@ from shoal.cli.cluster.upgrade_plan import (
 )
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.ingress.upgrade import print_upgrade_hint
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.common.host.release_files import REFUSED_STATUS
 from shoal.model.api.packages import HostPackages
@@ -64,7 +64,7 @@ _NOT_A_NODE = "it is not in a cluster: add it with `shoal node add`"
 
 def add_commands(commands: Subcommands) -> None:
     text = "install this version of Shoal on the nodes, one at a time"
-    parser = commands.add_parser("upgrade", help=text, description=text)
+    parser = add_command(commands, "upgrade", text)
     parser.add_argument(
         "hosts",
         nargs="*",

@@ -14,6 +14,7 @@ from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.doctor.checks import CHECKS, Check
 from shoal.cli.doctor.finding import CheckedHost, Finding, Level, problem
 from shoal.cli.doctor.ports import with_chosen_ports
+from shoal.cli.tables import add_json_argument
 from shoal.common.host.config import DEFAULT_FILE, load_config
 from shoal.common.host.host_problems import HostProblems
 from shoal.common.linux.checked_reads import DamagedFile
@@ -24,7 +25,7 @@ _MARKS = {Level.OK: " ok ", Level.WARNING: "warn", Level.PROBLEM: "FAIL"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--json", action="store_true", help="print one JSON object")
+    add_json_argument(parser, "print one JSON object")
     parser.add_argument("--quiet", action="store_true", help="print only warnings and problems")
     parser.add_argument("--config", type=Path, metavar="FILE", help=f"TOML; {DEFAULT_FILE}")
     parser.add_argument("--state", metavar="DIR", help="the host's state directory")

@@ -2,8 +2,6 @@
 
 import argparse
 
-import msgspec
-
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import open_display, say
@@ -11,10 +9,11 @@ from shoal.cli.apps.report import report
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_status, service_of
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import Follower
 from shoal.cli.domains.listing import print_domains
-from shoal.cli.subcommands import add_subcommands
+from shoal.cli.subcommands import add_subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json
 from shoal.model.api.apps import Verdict
 from shoal.model.api.domains import DomainChange, DomainList
 from shoal.model.api.shoal_routes import DOMAIN_CHANGE, DOMAIN_LIST
@@ -24,7 +23,6 @@ from shoal.model.ingress.domain_label import parse_pasted_route
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = add_subcommands(parser)
     add = commands.add_parser("add", help="serve the app at a domain")
-    add.set_defaults(action=_add)
     add.add_argument(
         "domains", nargs="+", metavar="DOMAIN", help="DOMAIN[/PATH][:CONTAINER_PORT], or a URL"
     )
@@ -33,28 +31,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--email", default="", help="get certificates from Let's Encrypt and accept its terms"
     )
     remove = commands.add_parser("rm", help="stop serving the app at a domain")
-    remove.set_defaults(action=_remove)
     remove.add_argument("domains", nargs="+", metavar="DOMAIN")
     listing = commands.add_parser("ls", help="list domains, their DNS check and certificate")
-    listing.set_defaults(action=_list)
-    listing.add_argument("--json", action="store_true", help="print JSON")
+    add_json_argument(listing)
     for command in (add, remove):
         add_canary_arguments(command)
         add_rollout_arguments(command)
     for command in (parser, add, remove, listing):
         add_app_argument(command)
-        add_connection_arguments(command)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, arguments.action)
+    add_connection_arguments(parser)
+    for command, action in ((add, _add), (remove, _remove), (listing, _list)):
+        set_action(command, action)
 
 
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await selected_app(client, arguments)
     domains = (await _domains(client, app)).domains
     if arguments.json:
-        print(msgspec.json.encode(domains).decode())
+        print_json(domains)
     elif domains:
         print_domains(domains)
     else:

@@ -4,13 +4,11 @@ import argparse
 import shlex
 from collections.abc import Iterator
 
-import msgspec
-
 from shoal.cli.apps.app_selection import app_flag
 from shoal.cli.apps.display import say
 from shoal.cli.apps.targets import named_app
 from shoal.cli.client.api import Client
-from shoal.cli.tables import print_table
+from shoal.cli.tables import print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable, printable_lines
 from shoal.model.api.git_routes import SOURCE_LIST, SOURCE_STATUS
@@ -29,7 +27,7 @@ async def show(client: Client, arguments: argparse.Namespace) -> int:
     else:
         sources = await client.get(SOURCE_LIST.path(), list[SourceStatus])
     if arguments.json:
-        print(msgspec.json.encode(sources).decode())
+        print_json(sources)
         return 0
     if not sources:
         print("No app is deployed from git: add one with `shoal git add APP URL`.")

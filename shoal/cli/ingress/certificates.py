@@ -6,11 +6,9 @@ from collections.abc import Sequence
 from contextlib import nullcontext
 from pathlib import Path
 
-import msgspec
-
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import Subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.model.api.shoal_routes import (
     CERTIFICATE_ADD,
     CERTIFICATE_LIST,
@@ -29,14 +27,13 @@ from shoal.model.ingress.certificates import (
 )
 
 
-def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
-    """Add the sub-commands; each sets `action`."""
+def add_commands(commands: Subcommands) -> None:
     ca = commands.add_parser("ca", help="print the certificate of the cluster's own CA")
-    ca.set_defaults(action=_print_root)
+    set_action(ca, _print_root)
     listing = commands.add_parser("certificates", help="list, add and remove certificates")
-    listing.add_argument("--json", action="store_true", help="print the list as JSON")
-    listing.set_defaults(action=_list)
+    add_json_argument(listing, "print the list as JSON")
     verbs = listing.add_subparsers(metavar="[COMMAND]")
+    set_action(listing, _list)
     add = verbs.add_parser("add", help="add your own certificate")
     add.add_argument(
         "files",
@@ -44,15 +41,12 @@ def add_commands(commands: "argparse._SubParsersAction[argparse.ArgumentParser]"
         metavar="FILE",
         help="certificate, chain and key as PEM, in any order; - is standard input",
     )
-    add.set_defaults(action=_add)
+    set_action(add, _add)
     remove = verbs.add_parser("rm", help="remove a certificate; a domain in use gets a new one")
-    remove.set_defaults(action=_remove)
     retry = verbs.add_parser("retry", help="retry a failed certificate order now")
-    retry.set_defaults(action=_retry)
-    for parser in (remove, retry):
+    for parser, action in ((remove, _remove), (retry, _retry)):
         parser.add_argument("name", metavar="DOMAIN", help="a domain or wildcard from the list")
-    for parser in (ca, listing, add, remove, retry):
-        add_connection_arguments(parser)
+        set_action(parser, action)
 
 
 def read_pem_files(names: Sequence[str]) -> str:
@@ -85,7 +79,7 @@ async def _print_root(client: Client, _: argparse.Namespace) -> int:
 async def _list(client: Client, arguments: argparse.Namespace) -> int:
     found = await client.get(CERTIFICATE_LIST.path(), list[CertificateStatus])
     if arguments.json:
-        print(msgspec.json.encode(found).decode())
+        print_json(found)
     else:
         print_table(("NAME", "STATE", "SOURCE", "EXPIRES", "MESSAGE"), list(map(_row, found)))
     return 0

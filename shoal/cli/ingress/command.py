@@ -6,14 +6,15 @@ import msgspec
 
 from shoal.cli.apps.remote_cluster import RemoteCluster
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.client.follower import RUN_AGAIN, on_interrupt, write_rest
 from shoal.cli.client.waiting import reminding
 from shoal.cli.ingress import floating_ip
 from shoal.cli.ingress.certificates import add_commands, read_pem_files
 from shoal.cli.ingress.proxies import add_proxy_arguments, print_proxies, with_proxies
 from shoal.cli.ingress.upgrade import print_upgrade_hint, upgrade_traefik
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import add_subcommands, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.deploy_checks.dns_advice import await_address_checks
 from shoal.common.deploy_checks.ingress_switch import switch_on
 from shoal.model.api.shoal_routes import INGRESS_DISABLE, INGRESS_STATUS
@@ -36,7 +37,7 @@ _TEXT_FLAGS = (
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
-    commands = parser.add_subparsers(metavar="COMMAND", required=True)
+    commands = add_subcommands(parser)
     on = commands.add_parser(
         "on",
         help="route ports 80 and 443 to services by domain",
@@ -62,19 +63,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_proxy_arguments(on)
     off = commands.add_parser("off", help="free the ports; settings and certificates are kept")
     status = commands.add_parser("status", help="show nodes, routes and their problems")
-    status.add_argument("--json", action="store_true", help="print JSON")
+    add_json_argument(status)
     upgrade = commands.add_parser(
         "upgrade", help="replace Traefik with the version that Shoal comes with"
     )
     actions = {on: _on, off: _off, status: _status, upgrade: upgrade_traefik}
     for command, action in actions.items():
-        add_connection_arguments(command)
-        command.set_defaults(action=action)
+        set_action(command, action)
     add_commands(commands)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, arguments.action)
 
 
 async def _on(client: Client, arguments: argparse.Namespace) -> int:
@@ -133,7 +129,7 @@ async def _status(client: Client, arguments: argparse.Namespace) -> int:
         raise
     if arguments.json:
         fields = {**msgspec.to_builtins(status), "FloatingIPStatus": floating}
-        print(msgspec.json.encode(fields).decode())
+        print_json(fields)
     else:
         _print(status)
         floating_ip.print_floating_ip(floating)

@@ -6,13 +6,11 @@ import sys
 from collections.abc import Collection
 from pathlib import Path
 
-import msgspec
-
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import Follower
 from shoal.cli.secret_input import read_secret
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import add_command, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api import shoal_routes
 from shoal.model.api.dns import (
@@ -40,25 +38,28 @@ _NAME_HELP = "such as example.com or '*.example.com'"
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    add_connection_arguments(parser)
-    parser.set_defaults(action=_list)
+    set_action(parser, _list)
     commands = parser.add_subparsers(metavar="COMMAND")
-
-    def command(name: str, action: object, text: str, *aliases: str) -> argparse.ArgumentParser:
-        made = commands.add_parser(name, aliases=aliases, help=text, description=text)
-        add_connection_arguments(made)
-        made.set_defaults(action=action)
-        return made
-
-    listing = command("ls", _list, "list the names with their addresses and errors", "list")
-    for each in (parser, listing):
-        each.add_argument("--json", action="store_true", help="print JSON")
-    _add_connect_arguments(
-        command("connect", _connect, "test and store the credential for a zone")
+    listing = add_command(
+        commands,
+        "ls",
+        "list the names with their addresses and errors",
+        _list,
+        aliases=["list"],
     )
-    disconnect = command("disconnect", _disconnect, "forget a zone; its records stay")
+    for each in (parser, listing):
+        add_json_argument(each)
+    connect = add_command(
+        commands, "connect", "test and store the credential for a zone", _connect
+    )
+    _add_connect_arguments(connect)
+    disconnect = add_command(
+        commands, "disconnect", "forget a zone; its records stay", _disconnect
+    )
     disconnect.add_argument("zone", metavar="ZONE")
-    add = command("add", _add, "point names to the nodes, and keep them up to date")
+    add = add_command(
+        commands, "add", "point names to the nodes, and keep them up to date", _add
+    )
     add.add_argument("names", metavar="NAME", nargs="+", help=_NAME_HELP)
     add.add_argument(
         "--take-over", action="store_true", help="replace existing A, AAAA and CNAME records"
@@ -69,14 +70,22 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default="",
         help="publish the IP address that this URL returns, such as a home router's",
     )
-    remove = command("rm", _remove, "delete the records of names that were added", "remove")
+    remove = add_command(
+        commands,
+        "rm",
+        "delete the records of names that were added",
+        _remove,
+        aliases=["remove"],
+    )
     remove.add_argument("names", metavar="NAME", nargs="+", help=_NAME_HELP)
     remove.add_argument(
         "--keep-records", action="store_true", help="only stop updating the records"
     )
     for each in (
-        command("pause", _pause, "stop changing records"),
-        command("resume", _resume, "change records again, after a pause or a restore"),
+        add_command(commands, "pause", "stop changing records", _pause),
+        add_command(
+            commands, "resume", "change records again, after a pause or a restore", _resume
+        ),
     ):
         each.add_argument("zones", metavar="ZONE", nargs="*", help="default: all")
 
@@ -102,10 +111,6 @@ def _add_connect_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, arguments.action)
-
-
 def _read_credential(arguments: argparse.Namespace) -> str:
     path = arguments.key_file
     if arguments.provider == Provider.RFC2136 and not (arguments.server and path):
@@ -128,7 +133,7 @@ async def _list(client: Client, arguments: argparse.Namespace) -> int:
     if not status.is_current:
         print("shoal: there is no quorum, so no record is changed now", file=sys.stderr)
     if arguments.json:
-        print(msgspec.json.encode(status).decode())
+        print_json(status)
         return 0
     if not status.zones:
         print("No zone is connected. Connect one: shoal dns connect ZONE --provider PROVIDER")

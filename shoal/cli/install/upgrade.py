@@ -5,14 +5,13 @@ import asyncio
 import sys
 from contextlib import aclosing
 
-import msgspec
-
 from shoal import __version__
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.selection import has_connection_flag
 from shoal.cli.client.store_format import finish_upgrade
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import add_command
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.host.config import HostConfig, check_keys_known_to
 from shoal.common.host.mesh_file import check_mesh_known_to
 from shoal.common.host.release_files import (
@@ -46,12 +45,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "raise the store format to the newest that all managers support; irreversible",
         ),
     ):
-        action = actions.add_parser(name, help=text, description=text)
+        action = add_command(actions, name, text)
         if name == "status":
-            action.add_argument("--json", action="store_true", help="print JSON")
+            add_json_argument(action)
         add_connection_arguments(action)
-    text = "check whether this host can install a version"
-    check = actions.add_parser("check", help=text, description=text)
+    check = add_command(actions, "check", "check whether this host can install a version")
     check.add_argument("version", metavar="VERSION", help="such as 0.5.0")
     check.add_argument("--format", type=int, default=releases.STATE_FORMAT, metavar="NUMBER",
                        help="the newest store format that the version reads")  # fmt: skip
@@ -126,7 +124,7 @@ def _check(arguments: argparse.Namespace) -> int:
 async def _status(client: Client, arguments: argparse.Namespace) -> int:
     status = await client.get(UPGRADE_STATUS.path(), UpgradeStatus)
     if vars(arguments).get("json"):
-        print(msgspec.json.encode(status).decode())
+        print_json(status)
         return 0
     print_table(("HOSTNAME", "ROLE", "VERSION", "FORMAT", "NEWEST"), map(_row, status.nodes))
     print(f"\nThe cluster has format {status.format.text}.")

@@ -5,16 +5,16 @@ import shlex
 from pathlib import Path
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.migrate.inventory import Inventory, read_inventory
 from shoal.cli.migrate.stack_files import Export, export
+from shoal.cli.subcommands import set_action
 from shoal.common.engine_http.masking import MASKED
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, PermissionDenied
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    add_connection_arguments(parser)
+    set_action(parser, _export)
     add = parser.add_argument
     add(
         "directory",
@@ -32,10 +32,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="export only this stack or app",
     )
     add("--force", action="store_true", help="overwrite existing files")
-
-
-def run(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _export)
 
 
 async def _export(client: Client, arguments: argparse.Namespace) -> int:

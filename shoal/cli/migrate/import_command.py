@@ -7,7 +7,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.migrate import plan_text
 from shoal.cli.migrate.connections import connect_clusters
 from shoal.cli.migrate.findings import replaceable_secrets, spare_objects
@@ -18,6 +18,7 @@ from shoal.cli.migrate.rollback import go_back, plan_return
 from shoal.cli.migrate.secrets_file import ask_secrets
 from shoal.cli.migrate.services import wait_until_running
 from shoal.cli.migrate.survey import Clusters, Survey
+from shoal.cli.subcommands import add_command, set_action
 from shoal.common.aio.waiting import wait_until_readable
 from shoal.common.error_text import printable
 from shoal.model.errors import FailedPrecondition, InvalidArgument
@@ -40,8 +41,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add_connection_arguments(parser)
     text = "migrate the services of a Docker Swarm, with networks, configs and volumes"
     sources = parser.add_subparsers(metavar="SOURCE", required=True)
-    swarm = sources.add_parser("swarm", help=text, description=text)
-    add_connection_arguments(swarm)
+    swarm = add_command(sources, "swarm", text)
+    set_action(swarm, _run, prepare=_check_flags)
     add = swarm.add_argument
     add("names", nargs="*", metavar="NAME", help="stacks or services (default: all)")
     add(
@@ -92,12 +93,11 @@ def _seconds(text: str) -> float:
     raise argparse.ArgumentTypeError(f"{text!r} is not a duration, such as 90s or 10m")
 
 
-def run(arguments: argparse.Namespace) -> int:
+def _check_flags(arguments: argparse.Namespace) -> None:
     if arguments.discard and not arguments.back:
         raise InvalidArgument("--discard requires --back")
     if arguments.back and (arguments.force or arguments.stay):
         raise InvalidArgument("--force and --stay cannot be used with --back")
-    return run_with_client(arguments, _run)
 
 
 async def _run(shoal: Client, arguments: argparse.Namespace) -> int:

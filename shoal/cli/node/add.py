@@ -7,7 +7,6 @@ from contextlib import suppress
 from functools import partial
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import host_info
 from shoal.cli.cluster.architectures import architecture_warnings
@@ -25,7 +24,7 @@ from shoal.cli.node.replacement import (
     plan_replacements,
     take_places,
 )
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.common.clock import SystemClock
 from shoal.common.error_text import printable
 from shoal.model.api.mesh import MeshStatus
@@ -39,7 +38,7 @@ _SETTLE_SECONDS = 15.0
 
 def add_commands(commands: Subcommands) -> None:
     text = "install Shoal on hosts over SSH, and add them to the cluster"
-    parser = commands.add_parser("add", help=text, description=text)
+    parser = add_command(commands, "add", text)
     parser.add_argument(
         "--manager",
         dest="role",
@@ -63,11 +62,10 @@ def add_commands(commands: Subcommands) -> None:
         "-y", "--yes", action="store_true", help="with --replace, do not ask for confirmation"
     )
     add_host_arguments(parser, "*")
-    add_connection_arguments(parser)
-    parser.set_defaults(action=partial(_run, parser))
+    set_action(parser, _add, prepare=partial(_check_hosts, parser))
 
 
-def _run(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> int:
+def _check_hosts(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> None:
     named = (arguments.replace or "").strip()
     if named and (not arguments.hosts or "@" in named):  # `--replace` has taken a host
         arguments.hosts, arguments.replace = [named, *arguments.hosts], ""
@@ -78,7 +76,6 @@ def _run(parser: argparse.ArgumentParser, arguments: argparse.Namespace) -> int:
         )
     if not arguments.hosts:
         parser.error("the following arguments are required: HOST")
-    return run_with_client(arguments, _add)
 
 
 async def _add(cluster: Client, arguments: argparse.Namespace) -> int:

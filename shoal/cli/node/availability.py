@@ -3,15 +3,13 @@
 import argparse
 import sys
 from collections.abc import Sequence
-from functools import partial
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.node.drain_wait import DrainWait, stop_seconds
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, set_action
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
@@ -43,8 +41,7 @@ def add_commands(commands: Subcommands) -> None:
     activate = commands.add_parser("activate", help="let a node accept tasks again")
     for command, action in ((drain, _drain), (activate, _activate)):
         command.add_argument("node", metavar="NODE", help="node name or ID")
-        add_connection_arguments(command)
-        command.set_defaults(action=partial(run_with_client, verb=action))
+        set_action(command, action)
 
 
 def _seconds(text: str) -> float:

@@ -13,8 +13,3 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     for module in (add, node_listing, availability, reboot, labels, roles, removal, repair):
         module.add_commands(commands)
     add_connection_arguments(parser)
-
-
-def run(arguments: argparse.Namespace) -> int:
-    status: int = arguments.action(arguments)
-    return status

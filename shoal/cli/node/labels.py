@@ -2,16 +2,12 @@
 
 import argparse
 from collections.abc import Mapping, Sequence
-from functools import partial
-
-import msgspec
 
 from shoal.cli.client.api import Client, UnknownRoute
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes, set_labels
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
-from shoal.cli.subcommands import Subcommands
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import Subcommands, add_command, set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import LabelForecast, NodeLabels
 from shoal.model.api.shoal_routes import NODE_LABEL_FORECAST
@@ -21,7 +17,7 @@ from shoal.model.ingress.floating_ip import FLOATING_LABELS
 
 def add_commands(commands: Subcommands) -> None:
     text = "list, set or remove the labels of nodes, which placement constraints use"
-    parser = commands.add_parser("label", help=text, description=text)
+    parser = add_command(commands, "label", text)
     parser.add_argument(
         "node", nargs="?", metavar="NODE", help="node name or ID (default: list those of all)"
     )
@@ -35,10 +31,9 @@ def add_commands(commands: Subcommands) -> None:
         metavar="KEY",
         help="remove this label; can be repeated",
     )
-    parser.add_argument("--json", action="store_true", help="print the labels as JSON")
+    add_json_argument(parser, "print the labels as JSON")
     add_yes_argument(parser)
-    add_connection_arguments(parser)
-    parser.set_defaults(action=partial(run_with_client, verb=_label))
+    set_action(parser, _label)
 
 
 async def _label(client: Client, arguments: argparse.Namespace) -> int:
@@ -106,7 +101,7 @@ def _print(nodes: Sequence[Node], *, as_json: bool) -> None:
     nodes = sorted(nodes, key=lambda node: (node.name, node.id))
     if as_json:
         listed = [{"ID": n.id, "Name": n.name, "Labels": n.spec.labels} for n in nodes]
-        print(msgspec.json.encode(listed).decode())
+        print_json(listed)
     else:
         print_table(("NODE", "LABELS"), ((n.name, listed_labels(n.spec.labels)) for n in nodes))
 

@@ -9,7 +9,6 @@ from shlex import quote
 import msgspec
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, run_with_client
 from shoal.cli.client.follower import RUN_AGAIN, Follower, on_interrupt, wait_while, write_rest
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedCluster, update_cluster
@@ -19,7 +18,7 @@ from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
 from shoal.cli.node.drain_wait import stop_seconds
 from shoal.cli.node.roles import find_nodes, remaining_manager
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, set_action
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryItem
 from shoal.model.api.missing_answers import missing_answer
@@ -52,8 +51,7 @@ def add_commands(commands: Subcommands) -> None:
         "-f", "--force", action="store_true", help="do not wait until their tasks have moved"
     )
     add_yes_argument(parser)
-    add_connection_arguments(parser)
-    parser.set_defaults(action=partial(run_with_client, verb=_remove))
+    set_action(parser, _remove)
 
 
 async def _remove(client: Client, arguments: argparse.Namespace) -> int:

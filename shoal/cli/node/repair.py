@@ -36,7 +36,7 @@ from shoal.cli.cluster.host_options import (
 )
 from shoal.cli.cluster.nodes import inspect_node, mesh_topology
 from shoal.cli.cluster.progress import HostProgress, add_progress_argument, open_progress
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, add_command
 from shoal.common.error_text import printable
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.mesh import HostMesh, MeshCandidate, MeshHostOptions, MeshMembership
@@ -64,7 +64,7 @@ _NAME_ALL = (
 
 def add_commands(commands: Subcommands) -> None:
     text = "reconnect hosts to the mesh: write the current peers and managers to them over SSH"
-    parser = commands.add_parser("repair", help=text, description=text)
+    parser = add_command(commands, "repair", text)
     add_destinations_argument(parser)
     add_endpoint_argument(parser, "replaces the endpoints that the host was given")
     add_progress_argument(parser)

@@ -4,16 +4,15 @@ import argparse
 import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
-from functools import partial
 
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import add_connection_arguments, connect, run_with_client
+from shoal.cli.client.command import connect
 from shoal.cli.client.failover import connect_to_manager
 from shoal.cli.client.host_info import swarm_state
 from shoal.cli.client.saved_clusters import SavedClusters
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
-from shoal.cli.subcommands import Subcommands
+from shoal.cli.subcommands import Subcommands, set_action
 from shoal.model.errors import FailedPrecondition
 
 
@@ -24,8 +23,7 @@ def add_commands(commands: Subcommands) -> None:
     ):
         parser = commands.add_parser(name, help=text)
         parser.add_argument("nodes", nargs="+", metavar="NODE", help="node name or ID")
-        add_connection_arguments(parser)
-        parser.set_defaults(action=partial(run_with_client, verb=action))
+        set_action(parser, action)
 
 
 async def find_nodes(cluster: Client, names: Sequence[str]) -> list[Node]:

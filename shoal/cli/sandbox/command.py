@@ -16,7 +16,7 @@ from shoal.cli.sandbox.lifecycle import Lifecycle
 from shoal.cli.sandbox.plan import HostPlan, Layout, SandboxPlan, check_name
 from shoal.cli.sandbox.processes import DAEMONS
 from shoal.cli.sandbox.registry import DEFAULT_BASE, Registry
-from shoal.cli.tables import print_table
+from shoal.cli.tables import add_json_argument, print_table
 from shoal.model.errors import ClusterError, InvalidArgument
 
 DEFAULT_NAME = "default"
@@ -46,11 +46,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="HOST",
         help="put a host (m1, w2, ...) behind its own NAT router; repeatable; implies --mesh",
     )
-    up.add_argument("--json", action="store_true", help="print the hosts as JSON")
+    add_json_argument(up, "print the hosts as JSON")
     _verb(verbs, "down", "delete the sandbox and all its data, without asking")
     ls = _verb(verbs, "ls", "list the hosts of all sandboxes, or of the named one")
     ls.set_defaults(name=None)
-    ls.add_argument("--json", action="store_true", help="print the hosts as JSON")
+    add_json_argument(ls, "print the hosts as JSON")
     run_in = _verb(verbs, "exec", "run a command on a host: exec HOST -- CMD")
     run_in.add_argument("host")
     run_in.add_argument("command", nargs="*", metavar="-- CMD")

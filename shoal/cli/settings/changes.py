@@ -1,7 +1,7 @@
 """What `shoal env` and `shoal secret` share: their options, their requests and their table."""
 
 import argparse
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -22,8 +22,6 @@ from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLE
 from shoal.model.errors import FailedPrecondition
 from shoal.model.git.reviews import SCOPE_SUFFIX, review_scope
 
-Action = Callable[[argparse.Namespace], int]
-
 
 def add_group(parser: argparse.ArgumentParser) -> Subcommands:
     """Add the subcommands' place, and the options that may also come before them."""
@@ -32,17 +30,16 @@ def add_group(parser: argparse.ArgumentParser) -> Subcommands:
     return add_subcommands(parser)
 
 
-def add_command(
-    commands: Subcommands, name: str, meaning: str, action: Action, *, reviews: bool = True
+def add_app_command(
+    commands: Subcommands, name: str, meaning: str, *, reviews: bool = True
 ) -> argparse.ArgumentParser:
     parser = commands.add_parser(name, help=meaning, description=f"{meaning.capitalize()}.")
-    parser.set_defaults(action=action, review=False)
+    parser.set_defaults(review=False)
     if reviews:
         parser.add_argument(
             "--review", action="store_true", help="those of the app's review apps instead"
         )
     add_app_argument(parser)
-    add_connection_arguments(parser)
     return parser
 
 
@@ -66,14 +63,12 @@ async def settings_owner(client: Client, arguments: argparse.Namespace) -> str:
     return review_scope(app)
 
 
-async def send_change(
-    change: VariablesChange | SecretsChange, client: Client, arguments: argparse.Namespace
-) -> int:
-    """Send a change, show its rollout, and return the exit status."""
+async def send_change(client: Client, arguments: argparse.Namespace) -> int:
+    """Send `arguments.change`, show its rollout, and return the exit status."""
     app = await settings_owner(client, arguments)
     await list_settings(client, app)  # an older manager gets a clear message
-    change = replace(
-        change,
+    change: VariablesChange | SecretsChange = replace(
+        arguments.change,
         services=tuple(
             service_of(app.removesuffix(SCOPE_SUFFIX), text) for text in arguments.service
         ),

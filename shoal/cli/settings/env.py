@@ -3,18 +3,14 @@
 import argparse
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
-
-import msgspec
 
 from shoal.cli.apps.canary_flags import add_canary_arguments
 from shoal.cli.apps.display import say
 from shoal.cli.apps.rollout import add_rollout_arguments
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import run_with_client
 from shoal.cli.settings.changes import (
+    add_app_command,
     add_change_arguments,
-    add_command,
     add_group,
     explain_failed,
     list_settings,
@@ -23,7 +19,8 @@ from shoal.cli.settings.changes import (
     settings_owner,
 )
 from shoal.cli.settings.value_input import input_name, read_input, read_value
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.model.api.app_settings import SettingsList, VariablesChange
 from shoal.model.api.shoal_routes import SETTINGS_REVEAL
@@ -38,7 +35,8 @@ _TO_SERVICE = "also put them into this service's environment, even if it does no
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = add_group(parser)
-    setting = add_command(commands, "set", "store variables and restart what uses them", _set)
+    setting = add_app_command(commands, "set", "store variables and restart what uses them")
+    set_action(setting, send_change, prepare=_read_assignments)
     setting.add_argument(
         "variables",
         nargs="+",
@@ -46,16 +44,19 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="a single KEY gets its value from a prompt or from standard input",
     )
     add_change_arguments(setting, _TO_SERVICE)
-    unset = add_command(commands, "unset", "remove stored variables", _unset)
+    unset = add_app_command(commands, "unset", "remove stored variables")
+    set_action(unset, send_change, prepare=_read_names)
     unset.add_argument("names", nargs="+", metavar="KEY")
     add_change_arguments(unset, "only undo `set --service` for this service")
-    listing = add_command(commands, "ls", "list variables and the services they reach", _list)
+    listing = add_app_command(commands, "ls", "list variables and the services they reach")
+    set_action(listing, _list)
     listing.add_argument("name", nargs="?", default="", metavar="KEY", help="only this one")
     listing.add_argument(
         "--reveal", action="store_true", help="show values; with KEY, print only its value"
     )
-    listing.add_argument("--json", action="store_true", help="print JSON")
-    importing = add_command(commands, "import", "store the variables of a .env file", _import)
+    add_json_argument(listing)
+    importing = add_app_command(commands, "import", "store the variables of a .env file")
+    set_action(importing, send_change, prepare=_read_file)
     importing.add_argument(
         "file",
         nargs="?",
@@ -64,22 +65,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="- for standard input (default: .env)",
     )
     add_change_arguments(importing, _TO_SERVICE)
-    applying = add_command(
-        commands, "apply", "roll out pending variables and secrets", _apply, reviews=False
+    applying = add_app_command(
+        commands, "apply", "roll out pending variables and secrets", reviews=False
     )
-    applying.set_defaults(service=[], no_deploy=False)
+    set_action(applying, send_change)
+    applying.set_defaults(change=VariablesChange(), service=[], no_deploy=False)
     add_canary_arguments(applying)
     add_rollout_arguments(applying)
 
 
-def run(arguments: argparse.Namespace) -> int:
-    status: int = arguments.action(arguments)
-    return status
-
-
-def _set(arguments: argparse.Namespace) -> int:
-    change = VariablesChange(set=parse_assignments(arguments.variables))
-    return run_with_client(arguments, partial(send_change, change))
+def _read_assignments(arguments: argparse.Namespace) -> None:
+    arguments.change = VariablesChange(set=parse_assignments(arguments.variables))
 
 
 def parse_assignments(words: Sequence[str]) -> dict[str, str]:
@@ -114,28 +110,18 @@ def _value_text(content: bytes) -> str:
     return decode_text(content, "the value")
 
 
-def _unset(arguments: argparse.Namespace) -> int:
-    change = VariablesChange(unset=tuple(dict.fromkeys(arguments.names)))
-    return run_with_client(arguments, partial(send_change, change))
+def _read_names(arguments: argparse.Namespace) -> None:
+    arguments.change = VariablesChange(unset=tuple(dict.fromkeys(arguments.names)))
 
 
-def _import(arguments: argparse.Namespace) -> int:
+def _read_file(arguments: argparse.Namespace) -> None:
     name = input_name(arguments.file)
     if not (text := decode_text(read_input(arguments.file), name)):
         raise InvalidArgument(f"{name} is empty: write lines of NAME=value")
-    change = VariablesChange(dotenv=text, dotenv_name=name)
-    return run_with_client(arguments, partial(send_change, change))
+    arguments.change = VariablesChange(dotenv=text, dotenv_name=name)
 
 
-def _apply(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, partial(send_change, VariablesChange()))
-
-
-def _list(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _print_variables)
-
-
-async def _print_variables(client: Client, arguments: argparse.Namespace) -> int:
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app, name = await settings_owner(client, arguments), arguments.name
     known = (await list_settings(client, app)).variables
     variables = [variable for variable in known if name in ("", variable.name)]
@@ -146,7 +132,7 @@ async def _print_variables(client: Client, arguments: argparse.Namespace) -> int
         path = SETTINGS_REVEAL.path(app=app)
         variables = list((await client.get(path, SettingsList, query={"name": name})).variables)
     if arguments.json:
-        print(msgspec.json.encode(variables).decode())
+        print_json(variables)
     elif arguments.reveal and name:
         print(variables[0].value)
     elif not variables:

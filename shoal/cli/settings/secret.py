@@ -2,17 +2,13 @@
 
 import argparse
 import os
-from functools import partial
-
-import msgspec
 
 from shoal.cli.apps.display import say
 from shoal.cli.client.api import Client
-from shoal.cli.client.command import run_with_client
 from shoal.cli.confirmation import confirm_deletion, has_terminal
 from shoal.cli.settings.changes import (
+    add_app_command,
     add_change_arguments,
-    add_command,
     add_group,
     explain_failed,
     list_settings,
@@ -21,7 +17,8 @@ from shoal.cli.settings.changes import (
     settings_owner,
 )
 from shoal.cli.settings.value_input import read_input, read_value
-from shoal.cli.tables import print_table
+from shoal.cli.subcommands import set_action
+from shoal.cli.tables import add_json_argument, print_json, print_table
 from shoal.common.clock import SystemClock
 from shoal.model.api.app_settings import SecretsChange
 from shoal.model.apps.settings import check_secret_key
@@ -31,7 +28,8 @@ from shoal.model.formats.wording import ago
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     commands = add_group(parser)
-    setting = add_command(commands, "set", "store a secret and restart what uses it", _set)
+    setting = add_app_command(commands, "set", "store a secret and restart what uses it")
+    set_action(setting, send_change, prepare=_read_secret)
     setting.add_argument(
         "secret",
         metavar="NAME[=VALUE]",
@@ -39,19 +37,16 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     setting.add_argument("--file", help="store this file unchanged; - for standard input")
     add_change_arguments(setting, "also give it to this service, as /run/secrets/NAME")
-    removing = add_command(commands, "rm", "delete stored secrets and their values", _remove)
+    removing = add_app_command(commands, "rm", "delete stored secrets and their values")
+    set_action(removing, _delete)
     removing.add_argument("names", nargs="+", metavar="NAME")
     add_change_arguments(removing, "only undo `set --service` for this service")
-    listing = add_command(commands, "ls", "list secrets and the services they reach", _list)
-    listing.add_argument("--json", action="store_true", help="print JSON")
+    listing = add_app_command(commands, "ls", "list secrets and the services they reach")
+    set_action(listing, _list)
+    add_json_argument(listing)
 
 
-def run(arguments: argparse.Namespace) -> int:
-    status: int = arguments.action(arguments)
-    return status
-
-
-def _set(arguments: argparse.Namespace) -> int:
+def _read_secret(arguments: argparse.Namespace) -> None:
     name, equals, value = arguments.secret.partition("=")
     check_secret_key(name)
     if equals and arguments.file is not None:
@@ -60,11 +55,7 @@ def _set(arguments: argparse.Namespace) -> int:
         content = read_input(arguments.file)
     else:
         content = os.fsencode(value) if equals else read_value()
-    return run_with_client(arguments, partial(send_change, SecretsChange(set={name: content})))
-
-
-def _remove(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _delete)
+    arguments.change = SecretsChange(set={name: content})
 
 
 async def _delete(client: Client, arguments: argparse.Namespace) -> int:
@@ -74,18 +65,15 @@ async def _delete(client: Client, arguments: argparse.Namespace) -> int:
         stored = (secret.name for secret in (await list_settings(client, app)).secrets)
         values = [f"the value of secret {name} of {app}" for name in stored if name in names]
         await confirm_deletion(values, is_confirmed=arguments.yes)
-    return await send_change(SecretsChange(remove=names), client, arguments)
+    arguments.change = SecretsChange(remove=names)
+    return await send_change(client, arguments)
 
 
-def _list(arguments: argparse.Namespace) -> int:
-    return run_with_client(arguments, _print_secrets)
-
-
-async def _print_secrets(client: Client, arguments: argparse.Namespace) -> int:
+async def _list(client: Client, arguments: argparse.Namespace) -> int:
     app = await settings_owner(client, arguments)
     secrets, now = (await list_settings(client, app)).secrets, SystemClock().now()
     if arguments.json:
-        print(msgspec.json.encode(secrets).decode())
+        print_json(secrets)
     elif not secrets:
         flag = " --review" * arguments.review
         say(f"{app} has no stored secrets. Add one with `shoal secret set{flag} NAME`.")

@@ -6,7 +6,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from shoal.cli import confirmation
+from shoal.cli import confirmation, subcommands
 from shoal.model.api.git_sources import BranchStatus, LogEvent, SourceStatus
 from shoal.model.apps.records import Commit
 from shoal.model.apps.risks import RiskyChange
@@ -42,10 +42,11 @@ def waiting(*messages):
 @pytest.fixture
 def shoal(client, capsys, monkeypatch):
     monkeypatch.setattr("shoal.common.aio.polling.FIRST_SECONDS", 0)
+    monkeypatch.setattr(subcommands, "run_with_client", lambda a, verb, **_: verb(client, a))
 
     async def run(line):
         arguments = parse(f"git {line}")
-        return await arguments.action(client, arguments), "".join(capsys.readouterr())
+        return await arguments.action(arguments), "".join(capsys.readouterr())
 
     return run
 

@@ -40,8 +40,9 @@ def test_abbreviations_and_required_arguments_stay(capsys: pytest.CaptureFixture
     arguments = parse("@daily", "--t", "/b", "--k", "3")
     assert (arguments.to, arguments.keep) == ("/b", 3)
     for words in ((), ("@daily", "--s3-region=eu")):
+        arguments = parse(*words)
         with pytest.raises(SystemExit, match="2"):
-            command.run(parse(*words))
+            arguments.action(arguments)
         assert "are required" in capsys.readouterr().err
 
 

@@ -11,6 +11,7 @@ import pytest
 
 from manager.ingress.dns.zone_edits import Edit
 from manager.ingress.dns.zone_jobs import ProviderFailed
+from shoal.cli import subcommands
 from shoal.cli.client.api import Client
 from shoal.cli.ingress import dns
 from shoal.model.errors import ClusterError
@@ -42,11 +43,12 @@ async def run(
     dns.add_arguments(parser)
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"token\n")))
     monkeypatch.setattr("shoal.common.aio.polling.FIRST_SECONDS", 0.01)
+    monkeypatch.setattr(subcommands, "run_with_client", lambda a, verb, **_: verb(client, a))
 
     async def run(line: str) -> str:
         arguments = parser.parse_args(shlex.split(line))
         capsys.readouterr()
-        assert await arguments.action(client, arguments) == 0
+        assert await arguments.action(arguments) == 0
         return capsys.readouterr().out
 
     async with aclosing(Client("test", str(tmp_path / "manager.sock"))) as client:

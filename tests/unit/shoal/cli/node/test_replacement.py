@@ -10,7 +10,6 @@ from shoal.cli.client.saved_clusters import SavedCluster, edit_clusters
 from shoal.cli.cluster.checks import Applicant, check_hosts
 from shoal.cli.cluster.host_facts import HostFacts
 from shoal.cli.cluster.nodes import Node
-from shoal.cli.node import add
 from shoal.cli.node.replacement import REPLACES, describe_replacements, plan_replacements
 from shoal.model.errors import FailedPrecondition
 from tests.unit.shoal.cli.node.test_guards import node_command
@@ -58,7 +57,7 @@ def plan(recruit, *nodes, named="", role="worker"):
     ],
 )
 def test_replace_takes_a_node_or_none(monkeypatch, words, hosts, named) -> None:
-    monkeypatch.setattr(add, "run_with_client", lambda *_, **__: 0)
+    monkeypatch.setattr("shoal.cli.subcommands.run_with_client", lambda *_, **__: 0)
     arguments = node_command("add", *words.split())
     arguments.action(arguments)
     assert (arguments.hosts, arguments.replace) == (hosts, named)
