@@ -21,6 +21,7 @@ from shoal.model.stored_causes import EXITS, Why, parse_cause
 SPARE_TRIES = 3
 """How many tasks of a slot may fail to start in a row before a failure counts."""
 AVOIDED_FOR = timedelta(minutes=5)
+_WHILE_STARTING = (Why.STARTING, Why.STARTING_PROGRESS, Why.WILL_RETRY)
 _OF_THE_PROGRAM = (*EXITS, Why.STOPPED_UNHEALTHY, Why.STOPPED_DAMAGED, Why.POST_START_FAILED)
 
 
@@ -31,7 +32,7 @@ def start_error(task: Task) -> str:
     status = task.status
     never_ran = status.state is TaskState.REJECTED or (
         status.state is TaskState.FAILED
-        and parse_cause(status.message).kind in (Why.STARTING, Why.WILL_RETRY)
+        and parse_cause(status.message).kind in _WHILE_STARTING
         and parse_cause(status.err).kind not in _OF_THE_PROGRAM
         and not (status.container and status.container.pid)
     )

@@ -52,6 +52,7 @@ class Why(Enum):
     WAITS_FOR_SHARE = "waits for share {subject}, which {detail}"
     # A task's message, from its agent.
     STARTING = "starting"
+    STARTING_PROGRESS = "starting: {detail}"
     WILL_RETRY = "will be tried again: {detail}"
     # Why the scheduler refuses one node.
     REBOOTING = "node is shutting down or rebooting"

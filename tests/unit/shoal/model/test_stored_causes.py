@@ -78,6 +78,7 @@ RELEASED = {
     "dockerexec: unhealthy container; its image is damaged": Why.STOPPED_DAMAGED(
         detail="its image is damaged"
     ),
+    "starting: copied 3 files": Why.STARTING_PROGRESS(detail="copied 3 files"),
     "unhealthy container": Why.UNHEALTHY(),
     "its last health check has failed": Why.CHECK_FAILED(),
     "post_start hook 1 (sh) exited with 1": Why.POST_START_FAILED(
