@@ -17,6 +17,8 @@ ROOT = Path(__file__).parents[2]
 ADAPTERS = {
     "shoal/model/stored_causes.py": "the table of stored causes",
     "shoal/model/released_errors.py": "earlier releases and Docker, whose errors have no code",
+    "shoal/model/apps/warnings.py": "the wire format of a deploy's warnings",
+    "shoal/model/api/missing_answers.py": "the wire format of a node's missing answer",
     "shoal/model/validate/spec_errors.py:plain_sentence": "Docker's prefix of gRPC errors",
     "agent/backups/files/integrity_program.py:_verdict": "SQLite",
     "agent/backups/files/snapshots.py:unreadable_files": "restic",
@@ -60,7 +62,9 @@ NO_DECISIONS = {
 }
 PERMITTED = {*ADAPTERS, *(place for places in NO_DECISIONS.values() for place in places)}
 
+_LISTS = {"notices", "warnings", "refusals", "steps"}
 _FIELDS = {"err", "message", "all_lines", "error", "reason", "moves", "detail"}
+_FIELDS |= {"notice", "summary", *_LISTS}
 _SEARCHES = {
     *(
         "startswith",
@@ -194,7 +198,8 @@ class _Scope:
     def is_matching(self, node: ast.AST) -> bool:
         match node:
             case ast.Compare(left=left, ops=[ast.In() | ast.NotIn()], comparators=[right]):
-                return self.is_message(right) or (self.is_message(left) and _is_wording(right))
+                is_text = self.is_message(right) and getattr(right, "attr", "") not in _LISTS
+                return is_text or (self.is_message(left) and _is_wording(right))
             case ast.Compare(left=left, ops=[ast.Eq() | ast.NotEq()], comparators=[right]):
                 sides = (left, right)
                 return any(map(self.is_message, sides)) and any(map(_is_wording, sides))
@@ -307,6 +312,7 @@ def test_each_permitted_adapter_still_matches_text(found) -> None:
         "return any('full' in text for text in (task.status.err, 'a'))",
         "return task.reason == Why.AT_ONCE().text",
         "return parse_cause(task.status.err).detail.startswith('full')",
+        "return [step for step in task.steps if step.startswith('Warning')]",
         "return is_full(task.status.err)",
         "return is_full(words=task.status.err)",
         "try: run()\n except OSError as why: return 'full' in str(why)",
@@ -324,6 +330,7 @@ def test_scanner_finds_text_matching(body: str) -> None:
         "return task.status.err == previous.status.err",
         "return task.status.err != ''",
         "return risk.message in confirmed",
+        "return notice in earlier.notices",
         "return task.name.startswith('web')",
         "return link.reason in (Reason.DATA, Reason.DIRECTORY)",
     ],
