@@ -285,13 +285,11 @@ def _names(place: str) -> set[str]:
     return {place, place.partition(":")[0]}
 
 
-@pytest.mark.release
 def test_only_the_table_and_adapters_match_message_text(found) -> None:
     others = {place: lines for place, lines in found.items() if not _names(place) & PERMITTED}
     assert others == {}, "decide by a type: see the mechanisms in CONTRIBUTING.md"
 
 
-@pytest.mark.release
 def test_each_permitted_adapter_still_matches_text(found) -> None:
     assert PERMITTED - {name for place in found for name in _names(place)} == set()
 
