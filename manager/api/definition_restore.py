@@ -73,7 +73,7 @@ class DefinitionRestoreHandlers:
             await require_new_nodes(self._ask, (node,), Capability.APP_DEFINITIONS)
         if (relayed := await relay_to_leader(backend, call, request)) is not None:
             return relayed
-        recovery = DefinitionRestore(
+        restore = DefinitionRestore(
             operations, backend.clock, self.deployer, self._storages, self.nodes, app, request
         )
-        return call.json(await step(recovery))
+        return call.json(await step(restore))

@@ -54,7 +54,7 @@ class ImageRestore:
         # A user who has repaired the destination sets the schedule again, or takes a backup.
         inputs = (images, ready, schedule and (schedule.created_at, schedule.due_at))
         if inputs != self._checked or self._next_check <= monotonic():
-            failures = await self._recover(images)
+            failures = await self._restore(images)
             await self._record(failures)
             pause = self._retry_seconds if failures else CHECK_SECONDS
             self._retry_seconds = (
@@ -74,7 +74,7 @@ class ImageRestore:
             self._fetched_at.clear()
         return True
 
-    async def _recover(self, images: Sequence[NeededImage]) -> dict[str, str]:
+    async def _restore(self, images: Sequence[NeededImage]) -> dict[str, str]:
         """Load the images that no node has; return the errors by app."""
         lost = await self._lost(images)
         if not lost or (source := self._tools.storages.scheduled()) is None:

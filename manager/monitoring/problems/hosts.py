@@ -10,7 +10,7 @@ from manager.monitoring.problems.causes import memory_limit
 from manager.monitoring.problems.facts import Facts
 from manager.monitoring.problems.quorum import Quorum
 from manager.monitoring.problems.services import Trouble, worst
-from manager.monitoring.problems.volume_backups import recovery_of
+from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import starting_empty, volume_actions
 from manager.monitoring.problems.wording import listed, sentences, size
 from manager.view import View, contact_address_of, has_mesh, is_lost
@@ -71,7 +71,7 @@ def lost_host(
         request=Request(path=NODE_REMOVE.path(id=node.id)),
         confirm=f"{name} can only return by joining again. Its volumes remain on its disk.",
     )
-    recovery = recovery_of(view, (trouble.name for trouble in troubles), facts.now)
+    recovery = restore_advice(view, (trouble.name for trouble in troubles), facts.now)
     others = (trouble for trouble in troubles if trouble.name not in recovery.services)
     by_hand = (first for t in others for first in islice(volume_actions(view, t.task), 1))
     restores = (*recovery.actions, *by_hand)

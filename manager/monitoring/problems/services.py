@@ -10,7 +10,7 @@ from manager.monitoring.problems.causes import Cause, cause_of
 from manager.monitoring.problems.facts import Facts, TaskOutput
 from manager.monitoring.problems.service_state import Standing, exit_code_of, was_rolled_back
 from manager.monitoring.problems.slow_starts import SLOW, is_early, slowness
-from manager.monitoring.problems.volume_backups import recovery_of
+from manager.monitoring.problems.volume_backups import restore_advice
 from manager.monitoring.problems.volumes import START_EMPTY
 from manager.monitoring.problems.wording import listed, sentences
 from manager.orchestration.orchestrator.readiness import NO_NODE, PAUSED, update_state
@@ -156,7 +156,9 @@ def service_problem(view: View, troubles: Sequence[Trouble], facts: Facts) -> Pr
     if task is not None and is_unhealthy(task):
         reason = f"{reason} {_outlook_of_member(view, task)}"
         since = record.created_at if (record := record_of(view, task)) else facts.now
-    recovery = recovery_of(view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now)
+    recovery = restore_advice(
+        view, names if cause.kind is ProblemKind.NO_HOST else (), facts.now
+    )
     if recovery.services:
         reason = sentences("Its node is down or was removed", *recovery.sentences)
         last_resort = (action for action in actions if action.label == START_EMPTY)

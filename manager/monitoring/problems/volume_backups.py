@@ -190,7 +190,7 @@ def _failing(app: str, volumes: Sequence[VolumeBackup]) -> Problem:
     )
 
 
-def recovery_of(view: View, services: Iterable[str], now: datetime) -> RestoreAdvice:
+def restore_advice(view: View, services: Iterable[str], now: datetime) -> RestoreAdvice:
     """Offer a restore for each of these services' apps that has backups of lost volumes.
 
     The member of a running cluster gets none: its old state could damage the others.

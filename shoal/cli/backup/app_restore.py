@@ -12,7 +12,7 @@ from shoal.cli.backup.app_backups import (
     named_app,
     named_source,
 )
-from shoal.cli.backup.definition_restore import recover
+from shoal.cli.backup.definition_restore import restore_with_definition
 from shoal.cli.backup.files import warn_of_temporary_keys
 from shoal.cli.backup.restore_progress import follow_restore, is_confirmed, print_undo
 from shoal.cli.backup.restore_time import parse_time
@@ -126,7 +126,7 @@ def _run(arguments: argparse.Namespace) -> int:
             cluster=arguments.from_cluster,
             skipped_volumes=tuple(arguments.skipped),
         )
-        return run_with_client(arguments, recover)
+        return run_with_client(arguments, restore_with_definition)
     arguments.request = RestoreRequest(
         at=at,
         backup=arguments.backup or "",

@@ -41,7 +41,7 @@ class _NoBody(Struct):
     """The body of a request that needs none."""
 
 
-async def recover(client: Client, arguments: argparse.Namespace) -> int:
+async def restore_with_definition(client: Client, arguments: argparse.Namespace) -> int:
     app, request = await named_app(client, arguments), arguments.request
     plan = await _plan(client, app, request)
     if not await is_confirmed(arguments, app, request.at, plan.effects):
