@@ -10,6 +10,7 @@ from typing import TypeAlias
 
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments, run_with_client
+from shoal.model.formats.units import parse_duration
 
 Subcommands: TypeAlias = "argparse._SubParsersAction[argparse.ArgumentParser]"
 ClientAction = Callable[[Client, argparse.Namespace], Awaitable[int]]
@@ -54,3 +55,11 @@ def set_action(
 
     add_connection_arguments(parser)
     parser.set_defaults(action=run)
+
+
+def seconds(text: str) -> float:
+    """Parse the value of `--timeout`: a duration, or a number of seconds."""
+    try:
+        return parse_duration(f"{text}s" if text.isdigit() else text) / 1e9
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from error

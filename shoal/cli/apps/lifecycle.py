@@ -4,14 +4,12 @@ import argparse
 from functools import partial
 
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.apps.display import open_display
-from shoal.cli.apps.report import report
+from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_progress_arguments
 from shoal.cli.apps.targets import find_target, qualified_name, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import Subcommands, add_command, set_action
 from shoal.model.api.app_lifecycle import LifecycleRequest
-from shoal.model.api.apps import Verdict
 from shoal.model.api.route import Route
 from shoal.model.api.shoal_routes import APP_RESTART, APP_START, APP_STOP
 from shoal.model.errors import InvalidArgument
@@ -41,13 +39,8 @@ def add_commands(commands: Subcommands) -> None:
 async def _main(route: Route, title: str, client: Client, arguments: argparse.Namespace) -> int:
     app, services = await _selection(client, arguments)
     rollout = RolloutClient(client, app)
-
-    async def work() -> Verdict:
-        request = LifecycleRequest(services=services, timeout=arguments.timeout)
-        with open_display(f"{title} {app}", arguments.progress) as display:
-            return await rollout.follow(route, request, display)
-
-    return await report(rollout, work())
+    request = LifecycleRequest(services=services, timeout=arguments.timeout)
+    return await roll_out(rollout, route, request, f"{title} {app}", arguments.progress)
 
 
 async def _selection(

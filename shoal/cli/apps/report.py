@@ -5,8 +5,10 @@ import sys
 from collections.abc import Awaitable, Iterable
 from typing import Any
 
+from msgspec import Struct
+
 from shoal.cli.apps.canaries import FAILED_PHASES, print_hold, print_results
-from shoal.cli.apps.display import say
+from shoal.cli.apps.display import open_display, say
 from shoal.cli.apps.listings import print_services
 from shoal.cli.apps.log_reader import read_log
 from shoal.cli.apps.rollout import RolloutClient
@@ -16,11 +18,24 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.common.error_text import printable
 from shoal.model.api.apps import AppStatus, ServiceFailure, ServiceStatus, Verdict
+from shoal.model.api.route import Route
 from shoal.model.errors import ClusterError, NotFound
 from shoal.model.formats.port_ranges import with_ranges
 
 _LOG_LINES = 20
 _QUERY_SECONDS = 30
+
+
+async def roll_out(
+    rollout: RolloutClient, route: Route, request: Struct, title: str, progress: str
+) -> int:
+    """Send the request, show its progress under the title, and `report` its result."""
+
+    async def work() -> Verdict:
+        with open_display(title, progress) as display:
+            return await rollout.follow(route, request, display)
+
+    return await report(rollout, work())
 
 
 async def report(rollout: RolloutClient, work: Awaitable[Verdict]) -> int:

@@ -17,6 +17,7 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.json_lines import json_lines
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
+from shoal.cli.subcommands import seconds
 from shoal.common.deploy_checks.verification import needs_check, verify
 from shoal.model.api.apps import (
     DeployEvent,
@@ -34,7 +35,6 @@ from shoal.model.api.shoal_routes import (
 from shoal.model.apps.risks import RiskyChange
 from shoal.model.apps.warnings import is_warning
 from shoal.model.errors import ClusterError, Unavailable
-from shoal.model.formats.units import parse_duration
 
 
 def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
@@ -45,7 +45,7 @@ def add_rollout_arguments(parser: argparse.ArgumentParser) -> None:
 def add_progress_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--timeout",
-        type=_seconds,
+        type=lambda text: math.ceil(seconds(text)),
         default=0,
         metavar="DURATION",
         help="how long to wait for a service to make progress or respond, such as 90s or 10m",
@@ -60,13 +60,6 @@ def add_progress_mode_argument(parser: argparse.ArgumentParser) -> None:
         default="auto",
         help="plain: print plain lines, even on a terminal",
     )
-
-
-def _seconds(text: str) -> int:
-    try:
-        return math.ceil(parse_duration(f"{text}s" if text.isdigit() else text) / 1e9)
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from error
 
 
 class RolloutClient:

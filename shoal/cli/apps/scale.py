@@ -3,14 +3,12 @@
 import argparse
 
 from shoal.cli.apps.app_selection import add_app_argument
-from shoal.cli.apps.display import open_display
-from shoal.cli.apps.report import report
+from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import find_service, target_name
 from shoal.cli.client.api import Client
 from shoal.cli.subcommands import set_action
 from shoal.model.api.app_lifecycle import ScaleRequest
-from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import APP_SCALE
 from shoal.model.errors import InvalidArgument
 from shoal.model.formats.numbers import parse_integer_in_range
@@ -56,10 +54,5 @@ async def _scale(client: Client, arguments: argparse.Namespace) -> int:
     replicas = {name: count for name, count in counts.items() if count is not None}
     auto = tuple(name for name in counts if name not in replicas)
     rollout = RolloutClient(client, app, yes=arguments.yes)
-
-    async def work() -> Verdict:
-        request = ScaleRequest(replicas=replicas, auto=auto, timeout=arguments.timeout)
-        with open_display(f"Scaling {app}", arguments.progress) as display:
-            return await rollout.follow(APP_SCALE, request, display)
-
-    return await report(rollout, work())
+    request = ScaleRequest(replicas=replicas, auto=auto, timeout=arguments.timeout)
+    return await roll_out(rollout, APP_SCALE, request, f"Scaling {app}", arguments.progress)

@@ -12,6 +12,8 @@ from shoal.cli.apps.exec import run_in_container
 from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.client.follower import Follower
+from shoal.cli.client.host_info import HostInfo
+from shoal.cli.cluster.nodes import Node
 from shoal.cli.confirmation import confirm_deletion
 from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
@@ -40,7 +42,6 @@ from shoal.model.errors import (
     NotFound,
     Unavailable,
 )
-from shoal.model.formats.json_names import SwarmJSON
 
 ON_A_MANAGER = (
     "run this on any manager, or here with an admin's credentials: -H ssh://USER@MANAGER, or"
@@ -49,25 +50,6 @@ ON_A_MANAGER = (
 _RENEW_SECONDS = 2.0
 _PATIENCE_SECONDS = 300
 """Timeout for tasks that make no progress; also added to their stop timeout."""
-
-
-class _Swarm(SwarmJSON, frozen=True, kw_only=True):
-    node_id: str = ""
-    control_available: bool = False
-
-
-class _Info(SwarmJSON, frozen=True, kw_only=True):
-    name: str
-    swarm: _Swarm
-
-
-class _Description(SwarmJSON, frozen=True, kw_only=True):
-    hostname: str = ""
-
-
-class _Node(SwarmJSON, frozen=True, kw_only=True):
-    id: str
-    description: _Description = _Description()
 
 
 class HostVolume(Struct, frozen=True):
@@ -153,7 +135,7 @@ class HostVolume(Struct, frozen=True):
 
 
 async def is_manager(client: Client) -> bool:
-    return (await client.get("/info", _Info)).swarm.control_available
+    return (await client.get("/info", HostInfo)).swarm.control_available
 
 
 async def places_of(client: Client, name: str) -> list[VolumePlace]:
@@ -192,7 +174,7 @@ async def find_restore_target(client: Client, name: str, node: str) -> tuple[Hos
 
 async def find_node(client: Client, node: str) -> tuple[str, str]:
     """Return the ID and name of `node`, or of the connected one. A worker's ID is empty."""
-    info = await client.get("/info", _Info)
+    info = await client.get("/info", HostInfo)
     if not info.swarm.control_available:
         if node not in ("", info.name, info.swarm.node_id):
             raise FailedPrecondition(
@@ -202,7 +184,7 @@ async def find_node(client: Client, node: str) -> tuple[str, str]:
         return "", info.name
     if not node:
         return info.swarm.node_id, info.name
-    found = await client.get(f"/nodes/{node}", _Node)
+    found = await client.get(f"/nodes/{node}", Node)
     return found.id, found.description.hostname or found.id
 
 

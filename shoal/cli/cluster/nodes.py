@@ -114,21 +114,18 @@ async def mesh_topology(cluster: Client) -> MeshTopology | None:
 async def set_role(cluster: Client, node_id: str, role: str) -> None:
     node = await inspect_node(cluster, node_id)
     if node.spec.role != role:
-        await cluster.send(
-            "POST",
-            docker_routes.NODE_UPDATE.path(id=node.id),
-            body=replace(node.spec, role=role),
-            query={"version": str(node.version.index)},
-        )
+        await _update(cluster, node, replace(node.spec, role=role))
 
 
 async def set_labels(cluster: Client, node: Node, labels: Mapping[str, str]) -> None:
     """Replace all labels. It fails if the node's spec was changed since `node` was read."""
+    await _update(cluster, node, replace(node.spec, labels=labels))
+
+
+async def _update(cluster: Client, node: Node, spec: NodeSpec) -> None:
+    query = {"version": str(node.version.index)}
     await cluster.send(
-        "POST",
-        docker_routes.NODE_UPDATE.path(id=node.id),
-        body=replace(node.spec, labels=labels),
-        query={"version": str(node.version.index)},
+        "POST", docker_routes.NODE_UPDATE.path(id=node.id), body=spec, query=query
     )
 
 

@@ -1,7 +1,9 @@
 """The result of a check, and the host that it inspects."""
 
+import json
 from collections.abc import Sequence
 from enum import StrEnum
+from typing import Any
 
 import msgspec
 
@@ -51,6 +53,12 @@ class CheckedHost(msgspec.Struct, frozen=True, kw_only=True):
             return load_membership(self.config)
         except (FailedPrecondition, OSError):
             return None
+
+    def nftables(self) -> list[dict[str, Any]] | None:
+        """Return the objects of its ruleset. The check `firewalls` reports a failure."""
+        answer = self.run(("nft", "-j", "list", "ruleset"))
+        is_listed = answer.status == 0 and answer.output
+        return json.loads(answer.output).get("nftables", []) if is_listed else None
 
     def run(self, command: Sequence[str], stdin: str = "") -> ProgramResult:
         """Run a command and return its output. A missing program has the status 127."""

@@ -21,11 +21,8 @@ def floating_ip(host: CheckedHost) -> Iterable[Finding]:
     version = host.run((str(program), "--version")).output if program else ""
     yield judge_keepalived(program, version)
     is_used = (files_directory(Path(host.config.run)) / STATE_FILE).exists()
-    if is_used and not host.mesh():
-        answer = host.run(("nft", "-j", "list", "ruleset"))
-        if answer.status == 0 and answer.output:  # the check `firewalls` reports a failure
-            objects = json.loads(answer.output).get("nftables", [])
-            yield from judge_vrrp(objects, host.config.link_prefix)
+    if is_used and not host.mesh() and (objects := host.nftables()) is not None:
+        yield from judge_vrrp(objects, host.config.link_prefix)
 
 
 def judge_keepalived(program: Path | None, version: str) -> Finding:

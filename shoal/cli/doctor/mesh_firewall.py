@@ -1,6 +1,5 @@
 """Check that other firewalls accept the mesh: its UDP port, and everything on its device."""
 
-import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -19,9 +18,7 @@ def firewalls(host: CheckedHost) -> Iterable[Finding]:
     """Check the input chains of a host in a mesh; `network.firewalls` does the rest."""
     if (mesh := host.mesh()) is None:
         return
-    answer = host.run(("nft", "-j", "list", "ruleset"))
-    if answer.status == 0 and answer.output:
-        objects = json.loads(answer.output).get("nftables", [])
+    if (objects := host.nftables()) is not None:
         is_behind_nat = not public_addresses(mesh.topology.peers).get(mesh.address)
         for found in judge_input(objects, host.config, own_port(mesh), mesh.topology.subnet):
             if found.level is Level.PROBLEM or not is_behind_nat:  # it needs no open port

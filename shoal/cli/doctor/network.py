@@ -109,9 +109,7 @@ def _ufw_rules(
 
 def dashboard_firewalls(host: CheckedHost, port: int) -> Iterator[Finding]:
     """Check whether a firewall blocks the dashboard's port."""
-    answer = host.run(("nft", "-j", "list", "ruleset"))
-    if answer.status == 0 and answer.output:
-        objects = json.loads(answer.output).get("nftables", [])
+    if (objects := host.nftables()) is not None:
         yield from judge_dashboard_port(objects, host.config.link_prefix, port)
 
 

@@ -1,6 +1,5 @@
 """Check what replicated volumes need. It is only a fault if this host holds a copy."""
 
-import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -22,11 +21,8 @@ def replication(host: CheckedHost) -> Iterable[Finding]:
             yield ok(f"this host holds no replicated volume, and could not: {error}")
         return
     yield ok(f"{programs.storage_daemon} is {programs.version}, safe for replicated volumes")
-    if has_copies and not host.mesh():
-        answer = host.run(("nft", "-j", "list", "ruleset"))
-        if answer.status == 0 and answer.output:  # the check `firewalls` reports a failure
-            objects = json.loads(answer.output).get("nftables", [])
-            yield from judge_ports(objects, host.config.link_prefix)
+    if has_copies and not host.mesh() and (objects := host.nftables()) is not None:
+        yield from judge_ports(objects, host.config.link_prefix)
 
 
 def judge_ports(objects: Sequence[Mapping[str, Any]], instance: str) -> Iterator[Finding]:

@@ -4,8 +4,8 @@ import argparse
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
-from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.report import report
+from shoal.cli.apps.display import say
+from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.targets import app_status, service_of
 from shoal.cli.client.api import Client
@@ -14,7 +14,6 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.domains.listing import print_domains
 from shoal.cli.subcommands import add_subcommands, set_action
 from shoal.cli.tables import add_json_argument, print_json
-from shoal.model.api.apps import Verdict
 from shoal.model.api.domains import DomainChange, DomainList
 from shoal.model.api.shoal_routes import DOMAIN_CHANGE, DOMAIN_LIST
 from shoal.model.ingress.domain_label import parse_pasted_route
@@ -88,12 +87,7 @@ async def _send(
     client: Client, app: str, change: DomainChange, arguments: argparse.Namespace
 ) -> int:
     rollout = RolloutClient(client, app, yes=arguments.yes)
-
-    async def work() -> Verdict:
-        with open_display(f"Updating {app}", arguments.progress) as display:
-            return await rollout.follow(DOMAIN_CHANGE, change, display)
-
-    return await report(rollout, work())
+    return await roll_out(rollout, DOMAIN_CHANGE, change, f"Updating {app}", arguments.progress)
 
 
 async def _domains(client: Client, app: str) -> DomainList:

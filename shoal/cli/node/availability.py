@@ -9,12 +9,11 @@ from shoal.cli.client.follower import Follower
 from shoal.cli.cluster.nodes import Node, inspect_node, list_nodes
 from shoal.cli.confirmation import add_yes_argument, confirm, has_terminal
 from shoal.cli.node.drain_wait import DrainWait, stop_seconds
-from shoal.cli.subcommands import Subcommands, set_action
+from shoal.cli.subcommands import Subcommands, seconds, set_action
 from shoal.cli.tables import print_table
 from shoal.common.error_text import printable
 from shoal.model.api.hosts import AvailabilityChange, HostForecast, ServiceForecast
 from shoal.model.api.shoal_routes import NODE_FORECAST, NODE_SET_AVAILABILITY
-from shoal.model.formats.units import parse_duration
 from shoal.model.states import Availability
 
 _WAIT_SECONDS = 600.0
@@ -32,7 +31,7 @@ def add_commands(commands: Subcommands) -> None:
     )
     drain.add_argument(
         "--timeout",
-        type=_seconds,
+        type=seconds,
         metavar="DURATION",
         help="wait at most this long, such as 90s (default with --wait: 10m, plus the"
         " tasks' time to stop)",
@@ -42,13 +41,6 @@ def add_commands(commands: Subcommands) -> None:
     for command, action in ((drain, _drain), (activate, _activate)):
         command.add_argument("node", metavar="NODE", help="node name or ID")
         set_action(command, action)
-
-
-def _seconds(text: str) -> float:
-    try:
-        return parse_duration(f"{text}s" if text.isdigit() else text) / 1e9
-    except ValueError as error:
-        raise argparse.ArgumentTypeError(str(error)) from error
 
 
 async def _drain(client: Client, arguments: argparse.Namespace) -> int:

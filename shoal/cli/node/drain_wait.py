@@ -39,7 +39,9 @@ class _TaskSpec(SwarmJSON, frozen=True, kw_only=True):
     container_spec: _Container | None = None
 
 
-class _Task(SwarmJSON, frozen=True, kw_only=True):
+class Task(SwarmJSON, frozen=True, kw_only=True):
+    """What a drain needs to know of a task."""
+
     spec: _TaskSpec = _TaskSpec()
     created_at: datetime
     service_id: str = ""
@@ -71,7 +73,7 @@ class _Delay(NamedTuple):
     is_stuck: bool = False
 
 
-_Slots = Mapping[_Slot, Sequence[_Task]]
+_Slots = Mapping[_Slot, Sequence[Task]]
 
 
 async def stop_seconds(cluster: Client, nodes: Collection[str]) -> float:
@@ -80,7 +82,7 @@ async def stop_seconds(cluster: Client, nodes: Collection[str]) -> float:
     of_shoal = {service.id for service in services if service.spec.name in _OF_SHOAL}
     periods = (
         task.spec.container_spec.stop_grace_period or 0
-        for task in await cluster.get(docker_routes.TASK_LIST.path(), list[_Task])
+        for task in await cluster.get(docker_routes.TASK_LIST.path(), list[Task])
         if task.node_id in nodes and task.status.state in _ALIVE
         if task.spec.container_spec is not None and task.service_id not in of_shoal
     )
@@ -144,8 +146,8 @@ class DrainWait:
         return "\n  ".join((f"{what}:", *lines, remedy))
 
     async def _read(self) -> _Slots:
-        slots = defaultdict[_Slot, list[_Task]](list)
-        tasks = await self._cluster.get(docker_routes.TASK_LIST.path(), list[_Task])
+        slots = defaultdict[_Slot, list[Task]](list)
+        tasks = await self._cluster.get(docker_routes.TASK_LIST.path(), list[Task])
         for task in sorted(tasks, key=lambda task: task.created_at):
             is_global = not task.slot and task.job_iteration is None
             if task.service_id and (task.node_id == self._node.id or not is_global):
@@ -167,7 +169,7 @@ class DrainWait:
             for delay in self._of_slot(slot, tasks, is_down=node.status.state == "down")
         ]
 
-    def _of_slot(self, slot: _Slot, tasks: Sequence[_Task], is_down: bool) -> Iterator[_Delay]:
+    def _of_slot(self, slot: _Slot, tasks: Sequence[Task], is_down: bool) -> Iterator[_Delay]:
         name = self._names[slot.service_id]
         if not slot.number and name in _OF_SHOAL:
             return
@@ -194,10 +196,10 @@ class DrainWait:
             yield _Delay(name, f"its new task has failed: {last.status.err}")
 
 
-def _is_coming(task: _Task) -> bool:
+def _is_coming(task: Task) -> bool:
     is_early = task.status.state in ("new", "pending", *_ALIVE[:-1])
     return is_early and task.desired_state in _WANTED
 
 
-def _has_failed(task: _Task) -> bool:
+def _has_failed(task: Task) -> bool:
     return task.status.state in ("failed", "rejected")

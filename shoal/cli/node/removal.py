@@ -16,14 +16,13 @@ from shoal.cli.cluster.nodes import Node, inspect_node, mesh_topology
 from shoal.cli.cluster.role_changes import advise_on_managers, change_role
 from shoal.cli.confirmation import add_yes_argument, confirm_warnings
 from shoal.cli.node.availability import set_availability
-from shoal.cli.node.drain_wait import stop_seconds
+from shoal.cli.node.drain_wait import Task, stop_seconds
 from shoal.cli.node.roles import find_nodes, remaining_manager
 from shoal.cli.subcommands import Subcommands, set_action
 from shoal.model.api import docker_routes, shoal_routes
 from shoal.model.api.hosts import OUTDATED, HostForecast, Inventory, InventoryItem
 from shoal.model.api.missing_answers import missing_answer
 from shoal.model.api.replicated_volumes import CopyState
-from shoal.model.formats.json_names import SwarmJSON
 from shoal.model.formats.wording import counted, first_names
 from shoal.model.mesh import MeshPeer
 from shoal.model.states import Availability
@@ -32,16 +31,6 @@ _DRAIN_SECONDS = 600
 _NAMED = 8
 _STARTING = ("assigned", "accepted", "preparing")
 _ALIVE = (*_STARTING, "ready", "starting", "running")
-
-
-class _TaskStatus(SwarmJSON, frozen=True, kw_only=True):
-    state: str = ""
-
-
-class _Task(SwarmJSON, frozen=True, kw_only=True):
-    service_id: str = ""
-    node_id: str = ""
-    status: _TaskStatus = _TaskStatus()
 
 
 def add_commands(commands: Subcommands) -> None:
@@ -185,7 +174,7 @@ async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None
     """Wait for the tasks to stop, and for their replacements, which may pull from the nodes."""
     tasks_path, ids = docker_routes.TASK_LIST.path(), [node.id for node in nodes]
     query = {"filters": msgspec.json.encode({"node": ids}).decode()}
-    tasks = await Follower().ask(cluster.get, tasks_path, list[_Task], query=query)
+    tasks = await Follower().ask(cluster.get, tasks_path, list[Task], query=query)
     services = {task.service_id for task in tasks if task.status.state in _ALIVE} - {""}
     for node in nodes:
         print(f"Draining {node.name}.", flush=True)
@@ -195,7 +184,7 @@ async def _drain(cluster: Client, nodes: Sequence[Node], *, waits: bool) -> None
         ready = {node_id for node_id in ids if (await inspect_node(cluster, node_id)).is_ready}
         moving = [
             task
-            for task in (await cluster.get(tasks_path, list[_Task]) if ready else ())
+            for task in (await cluster.get(tasks_path, list[Task]) if ready else ())
             if task.service_id in services
             if task.status.state in (_ALIVE if task.node_id in ready else _STARTING)
             if task.node_id in ready or task.node_id not in ids

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from shoal.cli.apps.app_selection import add_app_argument, selected_app
 from shoal.cli.apps.canary_flags import add_canary_arguments
-from shoal.cli.apps.display import open_display, say
-from shoal.cli.apps.report import report
+from shoal.cli.apps.display import say
+from shoal.cli.apps.report import roll_out
 from shoal.cli.apps.review_listing import list_reviews
 from shoal.cli.apps.rollout import RolloutClient, add_rollout_arguments
 from shoal.cli.apps.stored_settings import stored_settings
@@ -17,7 +17,6 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import add_connection_arguments
 from shoal.cli.subcommands import Subcommands, add_subcommands
 from shoal.model.api.app_settings import SecretsChange, Setting, SettingsList, VariablesChange
-from shoal.model.api.apps import Verdict
 from shoal.model.api.shoal_routes import SECRETS_CHANGE, SETTINGS_LIST, VARIABLES_CHANGE
 from shoal.model.errors import FailedPrecondition
 from shoal.model.git.reviews import SCOPE_SUFFIX, review_scope
@@ -78,12 +77,7 @@ async def send_change(client: Client, arguments: argparse.Namespace) -> int:
     )
     route = VARIABLES_CHANGE if isinstance(change, VariablesChange) else SECRETS_CHANGE
     rollout = RolloutClient(client, app, yes=arguments.yes)
-
-    async def work() -> Verdict:
-        with open_display(f"Updating {app}", arguments.progress) as display:
-            return await rollout.follow(route, change, display)
-
-    return await report(rollout, work())
+    return await roll_out(rollout, route, change, f"Updating {app}", arguments.progress)
 
 
 async def list_settings(client: Client, app: str) -> SettingsList:
