@@ -13,7 +13,6 @@ from shoal.cli.client.api import Client
 from shoal.cli.client.command import first_error
 from shoal.cli.client.follower import Follower
 from shoal.cli.client.host_info import HostInfo
-from shoal.cli.cluster.nodes import Node
 from shoal.cli.confirmation import confirm_deletion
 from shoal.common.aio.polling import Pace
 from shoal.common.error_text import printable
@@ -42,6 +41,7 @@ from shoal.model.errors import (
     NotFound,
     Unavailable,
 )
+from shoal.model.formats.json_names import SwarmJSON
 
 ON_A_MANAGER = (
     "run this on any manager, or here with an admin's credentials: -H ssh://USER@MANAGER, or"
@@ -50,6 +50,15 @@ ON_A_MANAGER = (
 _RENEW_SECONDS = 2.0
 _PATIENCE_SECONDS = 300
 """Timeout for tasks that make no progress; also added to their stop timeout."""
+
+
+class _Description(SwarmJSON, frozen=True, kw_only=True):
+    hostname: str = ""
+
+
+class _Node(SwarmJSON, frozen=True, kw_only=True):
+    id: str
+    description: _Description = _Description()
 
 
 class HostVolume(Struct, frozen=True):
@@ -184,7 +193,7 @@ async def find_node(client: Client, node: str) -> tuple[str, str]:
         return "", info.name
     if not node:
         return info.swarm.node_id, info.name
-    found = await client.get(f"/nodes/{node}", Node)
+    found = await client.get(f"/nodes/{node}", _Node)
     return found.id, found.description.hostname or found.id
 
 
